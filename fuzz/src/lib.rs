@@ -17,7 +17,7 @@ pub mod json_differential;
 pub mod json_read;
 pub mod link_wire;
 // The naive model of the replay, as the crate's own tests have it.
-#[path = "../../crates/minca-access/tests/support/model/mod.rs"]
+#[path = "../../crates/minca-access/tests/suite/support/model/mod.rs"]
 mod model;
 mod naive_json;
 pub mod negentropy;

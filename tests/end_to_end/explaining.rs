@@ -17,8 +17,8 @@ use minca_record::version::Version;
 
 use crate::kit::{Kit, WAIT, body, found, now};
 use crate::postgres::divide;
-use crate::postgres_server::Server;
 use crate::verifying::meddle;
+use testkit::postgres_server::Server;
 
 /// Sends a version, and waits until the host acknowledges it.
 async fn send(kit: &Kit, connection: &mut Connection, from: &mut Replica, version: &Version) {

@@ -15,8 +15,8 @@ use store::{PostgresReader, SpaceReader, SqliteReader, Store};
 
 use crate::files::{Adding, content};
 use crate::kit::{Kit, WAIT, body, found, now, texts};
-use crate::postgres_server::Server;
 use crate::verifying::{Stopped, fill_at, sync};
+use testkit::postgres_server::Server;
 
 /// Runs the binary for a host.
 async fn holdfast(kit: &Kit, command: &[&str]) -> Output {

@@ -6,8 +6,9 @@ use holdfast::host::LinkKind;
 use member::client::{Connection, Options};
 use minca_record::constitution::Visibility;
 
-use crate::far_link::{FarLink, Passed, stores};
 use crate::kit::{Kit, WAIT, body, found, now, replica, texts};
+use crate::stores;
+use testkit::far_link::{FarLink, Passed};
 
 const LATENCY: Duration = Duration::from_millis(50);
 

@@ -26,7 +26,7 @@ use tempfile::{NamedTempFile, TempDir};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
-use crate::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
+use testkit::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
 
 /// How long anything may take that takes a moment.
 pub const WAIT: Duration = Duration::from_secs(20);

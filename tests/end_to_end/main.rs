@@ -8,12 +8,8 @@ mod deleting;
 mod explaining;
 mod exporting;
 mod far;
-#[path = "../far_link/mod.rs"]
-mod far_link;
 mod files;
 mod files_attacked;
-#[path = "../garage_server/mod.rs"]
-mod garage_server;
 mod kills;
 mod kit;
 mod lapsing;
@@ -24,15 +20,12 @@ mod operator;
 mod outages;
 mod own_spaces;
 mod postgres;
-#[path = "../postgres_server/mod.rs"]
-mod postgres_server;
 mod refusing;
 mod replicas;
 mod restoring;
 mod room;
-#[path = "../s3_server/mod.rs"]
-mod s3_server;
 mod segments;
 mod served;
+mod stores;
 mod subscriptions;
 mod verifying;

@@ -15,7 +15,7 @@ use store::{Holder, PostgresStore, Shard, Store, TakeLease};
 
 use crate::kit::{Kit, WAIT, body, config_of, found, now, texts};
 use crate::meeting::meet_at;
-use crate::postgres_server::Server;
+use testkit::postgres_server::Server;
 
 /// The variable that may hold a password.
 const URL: &str = "HOLDFAST_STORE_URL";

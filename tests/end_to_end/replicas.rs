@@ -29,9 +29,9 @@ use tempfile::TempDir;
 
 use crate::kit::{HEARD, WAIT, body, found_by, hold_none, metrics_at, now, replica};
 use crate::postgres::divide;
-use crate::postgres_server::Server;
 use crate::served::{LOG, Process, Served};
 use subscriber::Subscriber;
+use testkit::postgres_server::Server;
 
 /// One for each of two processes.
 const SHARDS: u32 = 2;

@@ -11,7 +11,7 @@ use minca_record::segment::{SegmentName, read_segment};
 use minca_record::version::check;
 
 use crate::kit::{Kit, WAIT, body, found, now};
-use crate::s3_server::{OWNER, S3Server};
+use testkit::s3_server::{OWNER, S3Server};
 
 /// Every segment below a folder, its name checked against its bytes.
 fn segments(folder: &Path) -> Vec<Vec<Value>> {

@@ -22,7 +22,7 @@ use store::postgres::{PostgresOptions, migrate};
 use tempfile::TempDir;
 
 use crate::kit::{Kit, WAIT, body, config_of, found, now, replica, texts};
-use crate::postgres_server::Server;
+use testkit::postgres_server::Server;
 
 /// A host with a space of every kind of version.
 pub struct Stopped {

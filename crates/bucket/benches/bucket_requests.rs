@@ -8,15 +8,9 @@
     dead_code
 )]
 
-#[path = "../../../tests/counted_requests/mod.rs"]
-mod counted_requests;
-#[path = "../tests/requests/figures.rs"]
+#[path = "../tests/suite/requests/figures.rs"]
 mod figures;
-#[path = "../../../tests/garage_server/mod.rs"]
-mod garage_server;
-#[path = "../../../tests/s3_server/mod.rs"]
-mod s3_server;
-#[path = "../tests/support/mod.rs"]
+#[path = "../tests/suite/support/mod.rs"]
 mod support;
 
 use figures::{MOST_BYTES, MOST_FOR_A_FILE, MOST_PUTS, MOST_TO_DELETE, OBJECTS, WRITES};

@@ -5,8 +5,6 @@
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
-#[path = "../../../tests/postgres_server/mod.rs"]
-mod postgres_server;
 mod support;
 
 use std::path::Path;
@@ -16,11 +14,11 @@ use member::clock::UnixTime;
 use member::randomness::SystemRandomness;
 use member::space::Space;
 use minca_record::constitution::Visibility;
-use postgres_server::Server;
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{Connection, PgConnection, SqliteConnection};
 use store::postgres::{PostgresOptions, migrate};
 use support::{Served, resident_kib, serve};
+use testkit::postgres_server::Server;
 
 const SPACES: u32 = 100_000;
 const MEMORY_BAR_KIB: f64 = 1.0;

@@ -6,19 +6,19 @@
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
-#[path = "../../../tests/far_link/mod.rs"]
-mod far_link;
+#[path = "../../../tests/end_to_end/stores.rs"]
+mod stores;
 mod support;
 
 use std::time::Duration;
 
-use far_link::{FarLink, Passed, stores};
 use member::client::{Connection, Options};
 use member::identity::Account;
 use member::randomness::SystemRandomness;
 use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
 use support::{devices, verdict};
+use testkit::far_link::{FarLink, Passed};
 use tokio::time::Instant;
 
 const LATENCY: Duration = Duration::from_millis(10);

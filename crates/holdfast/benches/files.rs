@@ -7,8 +7,6 @@
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
-#[path = "../../../tests/far_link/mod.rs"]
-mod far_link;
 mod made_files;
 mod support;
 
@@ -16,7 +14,6 @@ use std::hint::black_box;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use far_link::FarLink;
 use made_files::{MadeFile, MadeFiles};
 use member::client::{Connection, Options};
 use member::clock::UnixTime;
@@ -32,6 +29,7 @@ use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
 use minca_sync::message::MAX_FILE_BYTES;
 use support::{Served, devices, processor_time, serve};
+use testkit::far_link::FarLink;
 
 const LONG: Duration = Duration::from_secs(1_200);
 

@@ -6,13 +6,10 @@
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
-#[path = "../../../tests/far_link/mod.rs"]
-mod far_link;
 mod support;
 
 use std::time::Duration;
 
-use far_link::FarLink;
 use member::access;
 use member::client::{Connection, Options};
 use member::clock::UnixTime;
@@ -26,6 +23,7 @@ use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
 use minca_record::version::{LogPlace, Version};
 use support::{devices, verdict};
+use testkit::far_link::FarLink;
 use tokio::time::Instant;
 
 const VERSIONS: usize = 100_000;

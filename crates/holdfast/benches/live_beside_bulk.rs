@@ -6,17 +6,15 @@
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
-#[path = "../../../tests/postgres_server/mod.rs"]
-mod postgres_server;
 mod support;
 
 use std::path::Path;
 use std::time::Duration;
 
-use postgres_server::Server;
 use serde_json::Value;
 use store::postgres::{PostgresOptions, migrate};
 use support::{Served, holdfast, serve};
+use testkit::postgres_server::Server;
 
 /// More than any host of this kind takes in.
 const TOO_MANY: u32 = 10_000;

@@ -9,9 +9,6 @@
     dead_code
 )]
 
-#[path = "../../engine/tests/support/pen.rs"]
-mod pen;
-
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, LazyLock};
@@ -30,8 +27,8 @@ use minca_sync::message::{Hello, Holds, Message, Reconcile, Reconciled, RequestI
 use minca_sync::negentropy::{
     FrameLimit, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems, initiate,
 };
-use pen::{key, space};
 use store::{Holder, Lease, NewSpace, Shard, SpaceBatch, SqliteStore, Store, TakeLease};
+use testkit::pen::{key, space};
 
 const ITEMS: u64 = 1_000_000;
 const LACKING: u64 = 654_321;

@@ -13,27 +13,23 @@
     dead_code
 )]
 
-#[path = "../../engine/tests/support/pen.rs"]
-mod pen;
-#[path = "../../../tests/postgres_server/mod.rs"]
-mod postgres_server;
-
 use std::path::Path;
 use std::time::{Duration, Instant};
+use testkit::pen;
 
 use engine::rows::{Batch, RecordRow, VersionRow};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::hash::hex40;
 use minca_record::version::{Parts, Version};
-use pen::{Draft, Pen, key, space};
-use postgres_server::Server;
 use sqlx::{Connection, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
 use store::{
     Holder, Lease, NewSpace, PostgresStore, SegmentRow, Shard, SpaceBatch, SqliteStore, Store,
     TakeLease,
 };
+use testkit::pen::{Draft, Pen, key, space};
+use testkit::postgres_server::Server;
 
 const AN_HOUR: Duration = Duration::from_secs(3_600);
 const WRITER: [u8; 16] = [7; 16];

@@ -9,12 +9,7 @@
     dead_code
 )]
 
-#[path = "support/host.rs"]
 mod host;
-#[path = "../../engine/tests/support/pen.rs"]
-mod pen;
-#[path = "../../../tests/postgres_server/mod.rs"]
-mod postgres_server;
 
 use std::time::{Duration, Instant};
 
@@ -23,10 +18,10 @@ use minca_record::constitution::Constitution;
 use minca_record::json::Object;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::{Holds, write_hello, write_versions};
-use pen::{Draft, Pen, id_of, key, space};
-use postgres_server::Server;
 use store::postgres::{PostgresOptions, migrate};
 use store::{Lease, PostgresStore, SqliteStore, Store};
+use testkit::pen::{Draft, Pen, id_of, key, space};
+use testkit::postgres_server::Server;
 
 const ROUNDS: usize = 25;
 const PER_MESSAGE: usize = 200;

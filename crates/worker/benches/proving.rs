@@ -9,10 +9,7 @@
     dead_code
 )]
 
-#[path = "support/host.rs"]
 mod host;
-#[path = "../../engine/tests/support/pen.rs"]
-mod pen;
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -24,9 +21,9 @@ use minca_record::constitution::Constitution;
 use minca_record::signature::PublicKey;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::write_versions;
-use pen::{Draft, Pen, key, space};
 use rustix::time::{ClockId, clock_gettime};
 use store::{SqliteStore, Store};
+use testkit::pen::{Draft, Pen, key, space};
 
 const MESSAGES: usize = 50;
 const PER_MESSAGE: usize = 200;

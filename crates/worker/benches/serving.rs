@@ -10,10 +10,7 @@
     dead_code
 )]
 
-#[path = "support/host.rs"]
 mod host;
-#[path = "../../engine/tests/support/pen.rs"]
-mod pen;
 
 use std::time::Instant;
 
@@ -23,8 +20,8 @@ use minca_record::json::Object;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::{RequestId, write_versions, write_want};
 use minca_sync::run::Span;
-use pen::{Draft, Pen, id_of, key, space};
 use store::{SqliteStore, Store};
+use testkit::pen::{Draft, Pen, id_of, key, space};
 
 /// Versions in a `want`, and how often it is asked.
 const PER_WANT: usize = 200;

@@ -9,15 +9,11 @@
     dead_code
 )]
 
-#[path = "support/host.rs"]
 mod host;
-#[path = "../../engine/tests/support/pen.rs"]
-mod pen;
-#[path = "../../../tests/postgres_server/mod.rs"]
-mod postgres_server;
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
+use testkit::pen;
 
 use host::{AN_HOUR, Host};
 use minca_record::constitution::Constitution;
@@ -25,11 +21,11 @@ use minca_record::json::Object;
 use minca_record::signature::PublicKey;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::write_versions;
-use pen::{Draft, Pen, id_of, key, space};
-use postgres_server::Server;
 use rustix::time::{ClockId, clock_gettime};
 use store::postgres::{PostgresOptions, migrate};
 use store::{PostgresStore, SqliteStore, Store};
+use testkit::pen::{Draft, Pen, id_of, key, space};
+use testkit::postgres_server::Server;
 
 const MESSAGES: usize = 100;
 const PER_MESSAGE: usize = 200;

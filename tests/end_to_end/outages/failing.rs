@@ -15,8 +15,8 @@ use sqlx::{AssertSqlSafe, ConnectOptions, PgConnection, SqlSafeStr};
 use store::postgres::{PostgresOptions, migrate};
 
 use crate::kit::{Kit, WAIT, body, found, is_loud, logged, now};
-use crate::postgres_server::Server;
-use crate::postgres_server::proxy::Proxy;
+use testkit::postgres_server::Server;
+use testkit::postgres_server::proxy::Proxy;
 
 pub(super) const FAILS: &str = "the store fails; what it can't do now is tried again";
 const WORKS: &str = "the store works again";

@@ -15,8 +15,8 @@ use minca_sync::handshake::Nonce;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
 use crate::kit::{WAIT, body, logged, now};
-use crate::postgres_server::Server;
 use failing::{FAILS, Failing, loud};
+use testkit::postgres_server::Server;
 
 const PAUSED: &str = "leases could not be renewed in time";
 const END_CONNECTIONS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity

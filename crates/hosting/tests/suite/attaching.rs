@@ -11,7 +11,9 @@ use minca_access::InviteRefusal;
 use minca_record::derive::SpaceKey;
 use minca_record::json::Object;
 
-use crate::kit::{DAY, NOW, carry_invite, did, invite, key, note, private_space, space, space_key};
+use testkit::accounts::{
+    DAY, NOW, carry_invite, did, invite, key, note, private_space, space, space_key,
+};
 
 fn body(account: &str, invite: &str) -> Vec<u8> {
     Object::from([("account", account), ("invite", invite)]).canonical()

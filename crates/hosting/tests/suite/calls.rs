@@ -5,7 +5,7 @@ use hosting::replay::{REMEMBERED_SECONDS, Remembered, Repeat};
 use hosting::request::{NotSigned, Request};
 use proptest::prelude::*;
 
-use crate::kit::{NOW, did, key};
+use testkit::accounts::{NOW, did, key};
 
 const CALLS: [(&str, &str, Call); 6] = [
     ("GET", "", Call::Status),

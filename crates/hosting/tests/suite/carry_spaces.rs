@@ -11,7 +11,7 @@ use minca_record::derive::SpaceKey;
 use minca_record::json::{Object, Value};
 use minca_record::version::Checked;
 
-use crate::kit::{
+use testkit::accounts::{
     Record, carry_invite, did, key, note, read, sealed, some_id, space, space_key, vectors,
 };
 

@@ -4,7 +4,7 @@ use hosting::description::{Description, LongName, MAX_HOST_NAME, check_name};
 use hosting::device::{DescribedHost, NoDescription, origin};
 use minca_record::url::UrlError;
 
-use crate::kit::did;
+use testkit::accounts::did;
 
 fn description() -> Description {
     Description {

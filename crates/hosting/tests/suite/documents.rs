@@ -6,7 +6,7 @@ use hosting::subscription::{
 };
 use proptest::prelude::*;
 
-use crate::kit::{NOW, did, some_id};
+use testkit::accounts::{NOW, did, some_id};
 
 fn secret(n: u8) -> BucketSecret {
     BucketSecret::of_host(&[n; 32])

@@ -7,7 +7,6 @@ mod calls;
 mod carry_spaces;
 mod description;
 mod documents;
-mod kit;
 mod own;
 mod reading;
 mod reasons;

@@ -14,7 +14,7 @@ use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 use proptest::prelude::*;
 
-use crate::kit::{DAY, NOW, did, list, read, space, space_key, text, vectors};
+use testkit::accounts::{DAY, NOW, did, list, read, space, space_key, text, vectors};
 
 /// The body of a request that hands a pass over.
 fn handing(pass: Value) -> Vec<u8> {

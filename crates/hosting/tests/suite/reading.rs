@@ -14,7 +14,7 @@ use hosting::wake::Wake;
 use minca_record::json::{Object, Value};
 use proptest::prelude::*;
 
-use crate::kit::{NOW, carry_invite, did, key, read, space, vectors};
+use testkit::accounts::{NOW, carry_invite, did, key, read, space, vectors};
 
 /// Names of members that the readers look for.
 const NAMES: &str = "v|space|read|readKey|closed|id|paidUntil|since|rev|renews|carry|pass|customer|\

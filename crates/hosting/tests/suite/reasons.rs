@@ -2,7 +2,7 @@
 
 use hosting::reasons::{End, GIVEN_UP_SECONDS};
 
-use crate::kit::DAY;
+use testkit::accounts::DAY;
 
 const ENDS: [End; 6] = [
     End::Detached,

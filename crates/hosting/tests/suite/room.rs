@@ -4,7 +4,7 @@ use hosting::room::{Fullness, InTheWay, MAX_SPACES, PassedSpace, Room};
 use minca_record::content_id::ContentId;
 use proptest::prelude::*;
 
-use crate::kit::some_id;
+use testkit::accounts::some_id;
 
 fn passed(n: u8, bytes: u64, is_carried: bool) -> PassedSpace {
     PassedSpace {

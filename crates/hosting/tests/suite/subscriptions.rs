@@ -14,7 +14,7 @@ use hosting::sweep::{MAX_CLOCK_DIFFERENCE_SECONDS, NEVER_PAID_SECONDS, Overdue, 
 use minca_record::json::Value;
 use proptest::prelude::*;
 
-use crate::kit::{DAY, NOW, carry_invite, did, some_id, space, space_key};
+use testkit::accounts::{DAY, NOW, carry_invite, did, some_id, space, space_key};
 
 fn subscription(paid_until: u64) -> Subscription {
     let id = SubscriptionId::Account(did("subscription"));
@@ -244,7 +244,7 @@ fn an_unknown_subscription_has_a_status() {
     let room = Room::of(Some(1), 5, &[]);
     let status = Status::of(id, None, Some(&room), &Policy::free(None), did("host"), NOW);
     assert_eq!(status.state, State::None);
-    let unknown = &crate::kit::vectors()["signed_statuses"]["unknown subscription"];
+    let unknown = &testkit::accounts::vectors()["signed_statuses"]["unknown subscription"];
     assert_eq!(status.payload(), unknown["payload"]);
 }
 

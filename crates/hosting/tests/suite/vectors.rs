@@ -24,7 +24,9 @@ use minca_record::json::Object;
 use minca_record::time::parse_date_time;
 use serde_json::Value;
 
-use crate::kit::{Record, key, list, number, read, sealed_text, space, space_key, text, vectors};
+use testkit::accounts::{
+    Record, key, list, number, read, sealed_text, space, space_key, text, vectors,
+};
 
 /// A section of the vectors, or one member of it, and what runs it. Each gets the section, and all
 /// of the vectors.

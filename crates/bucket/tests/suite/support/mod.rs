@@ -1,0 +1,65 @@
+//! The buckets the tests run on.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bucket::remote::{Access, Addressing, Secret};
+use bucket::{FolderStore, Objects, RemoteBucket};
+use object_store::prefix::PrefixStore;
+
+use testkit::counted_requests::Counted;
+use testkit::garage_server::{self, fresh_prefix, garage};
+use testkit::s3_server::{BUCKET, OWNER, S3Server};
+
+/// A bucket's folder in this one.
+pub(crate) async fn in_folder(folder: &Path) -> Arc<dyn Objects> {
+    let opened = FolderStore::open(folder.join("bucket"), "host").await;
+    Arc::new(opened.unwrap())
+}
+
+/// The bucket of a server, by its owner's key.
+pub(crate) fn on_server(server: &S3Server) -> Arc<dyn Objects> {
+    remote(server, OWNER).open_store().unwrap()
+}
+
+/// A part of Garage's bucket that nobody else has.
+pub(crate) fn on_garage() -> Arc<dyn Objects> {
+    let all = remote_at_garage(garage_server::OWNER).open_store().unwrap();
+    // Counted, since a shared store of any kind has no uploads with names.
+    Arc::new(PrefixStore::new(Counted::new(all), fresh_prefix()))
+}
+
+/// How that is reached with a key.
+pub(crate) fn remote_at_garage(key: (&str, &str)) -> RemoteBucket {
+    at(
+        &garage().endpoint(),
+        garage_server::BUCKET,
+        Some(garage_server::REGION),
+        key,
+    )
+}
+
+/// How the bucket of a server is reached with a key.
+pub(crate) fn remote(server: &S3Server, key: (&str, &str)) -> RemoteBucket {
+    at(&server.endpoint(), BUCKET, None, key)
+}
+
+pub(crate) fn at(
+    endpoint: &str,
+    bucket: &str,
+    region: Option<&str>,
+    (key_id, secret): (&str, &str),
+) -> RemoteBucket {
+    RemoteBucket {
+        name: bucket.to_owned(),
+        prefix: String::new(),
+        endpoint: Some(endpoint.parse().unwrap()),
+        certificates: None,
+        allow_http: true,
+        access: Access::S3 {
+            region: region.map(str::to_owned),
+            addressing: Addressing::Path,
+            key: Some((key_id.to_owned(), Secret::from(secret.to_owned()))),
+        },
+    }
+}

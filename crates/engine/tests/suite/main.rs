@@ -1,0 +1,28 @@
+//! Integration tests of `engine`, in one binary to keep linking short.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    unreachable_pub,
+    reason = "test code"
+)]
+
+mod access;
+mod attacks;
+mod changing_access;
+mod charging;
+mod coming_and_going;
+mod disowned;
+mod fairness;
+mod files;
+mod files_served;
+mod initiating;
+mod judged;
+mod limits;
+mod meeting;
+mod memory;
+mod presence;
+mod reconciling;
+mod support;
+mod taking_in;
+mod terms;
+mod vetting;

@@ -1,0 +1,14 @@
+//! Integration tests of `front`, in one binary to keep linking short.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    unreachable_pub,
+    reason = "test code"
+)]
+
+mod framing;
+mod handshake;
+mod http;
+mod lifecycle;
+mod limits;
+mod support;

@@ -1,0 +1,18 @@
+//! The bucket as an operator sets it, and tries it out.
+
+mod check;
+mod settings;
+
+use std::ffi::OsString;
+
+use clap::Args;
+use holdfast::config::{ConfigArgs, ConfigError, Environment, Loaded};
+
+fn load(flags: &[&str], variables: &[(&str, &str)]) -> Result<Loaded, ConfigError> {
+    let command = ConfigArgs::augment_args(clap::Command::new("holdfast").no_binary_name(true));
+    let matches = command.try_get_matches_from(flags)?;
+    let variables = variables
+        .iter()
+        .map(|(name, value)| (OsString::from(name), OsString::from(value)));
+    Loaded::load(&matches, &variables.collect::<Environment>())
+}

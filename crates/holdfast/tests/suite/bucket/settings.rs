@@ -1,0 +1,208 @@
+//! Settings that name a bucket, and those that don't go together.
+
+use bucket::RemoteBucket;
+use bucket::remote::{Access, Addressing};
+
+use super::load;
+
+const SECRET: (&str, &str) = ("HOLDFAST_BUCKET_SECRET", "s3cr3t");
+
+fn remote(flags: &[&str], variables: &[(&str, &str)]) -> Result<Option<RemoteBucket>, String> {
+    let config = load(flags, variables).unwrap().config;
+    config.remote_bucket().map_err(|error| error.to_string())
+}
+
+#[test]
+fn a_bucket_is_the_folder_unless_a_vendors_is_named() {
+    assert!(remote(&[], &[]).unwrap().is_none());
+    let named = remote(&["--bucket-url=s3://backup/hosts/one"], &[]).unwrap();
+    let named = named.unwrap();
+    assert_eq!(
+        (named.name.as_str(), named.prefix.as_str()),
+        ("backup", "hosts/one")
+    );
+    assert!(named.endpoint.is_none() && !named.allow_http);
+    assert!(matches!(
+        named.access,
+        Access::S3 {
+            region: None,
+            addressing: Addressing::Path,
+            key: None
+        }
+    ));
+}
+
+#[test]
+fn each_vendor_is_given_what_it_asks_for() {
+    let flags = [
+        "--bucket-url=s3://backup",
+        "--bucket-region=eu-central-1",
+        "--bucket-addressing=virtual-hosted",
+        "--bucket-key-id=host",
+    ];
+    let Some(RemoteBucket {
+        access: Access::S3 {
+            region,
+            addressing,
+            key,
+        },
+        ..
+    }) = remote(&flags, &[SECRET]).unwrap()
+    else {
+        panic!("expected S3");
+    };
+    assert_eq!(region.as_deref(), Some("eu-central-1"));
+    assert_eq!(addressing, Addressing::VirtualHosted);
+    assert_eq!(key, Some(("host".to_owned(), "s3cr3t".to_owned().into())));
+
+    let google = remote(&["--bucket-url=gs://backup"], &[SECRET])
+        .unwrap()
+        .unwrap();
+    assert!(matches!(
+        google.access,
+        Access::Google {
+            service_account: Some(_)
+        }
+    ));
+
+    let flags = ["--bucket-url=az://backup", "--bucket-key-id=account"];
+    let azure = remote(&flags, &[]).unwrap().unwrap();
+    assert!(matches!(
+        azure.access,
+        Access::Azure {
+            account: Some(_),
+            key: None
+        }
+    ));
+}
+
+#[test]
+fn settings_that_do_not_go_together_are_errors_that_name_them() {
+    let s3 = "--bucket-url=s3://backup";
+    for (flags, variables, expected) in [
+        (
+            vec!["--bucket-region=eu"],
+            vec![],
+            "`bucket.region` is set, and `bucket.url`",
+        ),
+        (
+            vec![],
+            vec![SECRET],
+            "`bucket.secret` is set, and `bucket.url`",
+        ),
+        (
+            vec![s3, "--bucket-folder=/b"],
+            vec![],
+            "`bucket.url` and `bucket.folder` are both set",
+        ),
+        (
+            vec!["--bucket-url=backup"],
+            vec![],
+            "`bucket.url`: expected s3://bucket",
+        ),
+        (
+            vec![s3, "--bucket-endpoint=s3.example"],
+            vec![],
+            "`bucket.endpoint`: expected https://",
+        ),
+        (
+            vec![s3, "--bucket-endpoint=http://s3.example"],
+            vec![],
+            "`bucket.endpoint` begins with",
+        ),
+        (
+            vec![s3, "--bucket-key-id=host"],
+            vec![],
+            "`bucket.key-id` is set, and `bucket.secret`",
+        ),
+        (
+            vec![s3],
+            vec![SECRET],
+            "`bucket.secret` is set, and `bucket.key-id`",
+        ),
+        (
+            vec![s3, "--bucket-secret-file=/s"],
+            vec![SECRET],
+            "`bucket.secret` and `bucket.secret-file` are both set",
+        ),
+        (
+            vec![s3, "--bucket-ca-file=/nowhere/ca.pem"],
+            vec![],
+            "the file that `bucket.ca-file` names, /nowhere/ca.pem, can't be read",
+        ),
+        (
+            vec!["--bucket-url=gs://backup", "--bucket-region=eu"],
+            vec![],
+            "`bucket.region` is set, and a bucket of Google has none",
+        ),
+        (
+            vec!["--bucket-url=gs://backup", "--bucket-key-id=host"],
+            vec![],
+            "`bucket.key-id` is set, and a bucket of Google has none",
+        ),
+    ] {
+        let error = remote(&flags, &variables).unwrap_err();
+        assert!(error.starts_with(expected), "{error}");
+        assert!(!error.contains("s3cr3t"), "{error}");
+    }
+}
+
+#[test]
+fn the_secret_comes_from_the_environment_or_a_file_and_is_never_shown() {
+    let as_flag = load(&["--bucket-secret=s3cr3t"], &[])
+        .unwrap_err()
+        .to_string();
+    assert!(
+        as_flag.starts_with("`bucket.secret` (flag): expected nothing"),
+        "{as_flag}"
+    );
+    assert!(!as_flag.contains("s3cr3t"), "{as_flag}");
+
+    let folder = tempfile::tempdir().unwrap();
+    let in_file = folder.path().join("holdfast.toml");
+    std::fs::write(&in_file, "[bucket]\nsecret = \"s3cr3t\"").unwrap();
+    let in_file = load(&["--config", in_file.to_str().unwrap()], &[]).unwrap_err();
+    let in_file = in_file.to_string();
+    assert!(
+        in_file.starts_with("`bucket.secret` (file): expected nothing"),
+        "{in_file}"
+    );
+    assert!(!in_file.contains("s3cr3t"), "{in_file}");
+
+    let flags = ["--bucket-url=s3://backup", "--bucket-key-id=host"];
+    let loaded = load(&flags, &[SECRET]).unwrap();
+    let shown = loaded.describe();
+    assert!(
+        shown.contains("# environment: HOLDFAST_BUCKET_SECRET, not shown"),
+        "{shown}"
+    );
+    let remote = loaded.config.remote_bucket().unwrap();
+    for text in [shown, format!("{loaded:?} {remote:?}")] {
+        assert!(!text.contains("s3cr3t"), "{text}");
+    }
+
+    let secret = folder.path().join("secret");
+    std::fs::write(&secret, "s3cr3t\n").unwrap();
+    let file = format!("--bucket-secret-file={}", secret.display());
+    let from_file = load(&[flags[0], flags[1], &file], &[]).unwrap();
+    let Access::S3 { key, .. } = from_file.config.remote_bucket().unwrap().unwrap().access else {
+        panic!("expected S3");
+    };
+    assert_eq!(key, Some(("host".to_owned(), "s3cr3t".to_owned().into())));
+}
+
+#[test]
+fn what_the_check_of_settings_prints_names_the_same_bucket_when_it_is_read() {
+    let loaded = load(
+        &["--bucket-url=s3://backup", "--bucket-allow-http=true"],
+        &[],
+    )
+    .unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("holdfast.toml");
+    std::fs::write(&file, loaded.describe()).unwrap();
+    let again = load(&["--config", file.to_str().unwrap()], &[]).unwrap();
+    let remote = again.config.remote_bucket().unwrap().unwrap();
+    assert_eq!(remote.name, "backup");
+    assert!(remote.allow_http);
+}

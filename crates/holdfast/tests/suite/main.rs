@@ -1,0 +1,16 @@
+//! Integration tests of `holdfast`, in one binary to keep linking short.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    unreachable_pub,
+    reason = "test code"
+)]
+
+mod bucket;
+mod config;
+mod explain;
+mod host_key;
+mod metrics_server;
+mod replay;
+mod subscriptions;
+mod telemetry;

@@ -1,0 +1,28 @@
+//! Integration tests of `minca-record`, in one binary to keep linking short.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    unreachable_pub,
+    reason = "test code"
+)]
+
+mod constitutions;
+mod definitions;
+mod formats;
+mod identity_sections;
+mod json;
+mod judged;
+mod keys;
+mod notes;
+mod order;
+mod policies;
+mod record_sections;
+mod rules;
+mod sealed_files;
+mod sealing;
+mod shape_limits;
+mod signed;
+mod support;
+mod urls;
+mod version_properties;
+mod versions;

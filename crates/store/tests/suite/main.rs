@@ -1,0 +1,12 @@
+//! Integration tests of `store`, in one binary to keep linking short.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    unreachable_pub,
+    reason = "test code"
+)]
+
+mod conformance;
+mod killing;
+mod postgres;
+mod sqlite;

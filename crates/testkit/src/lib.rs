@@ -1,0 +1,13 @@
+//! Fixtures shared by the tests and benchmarks of several crates.
+//!
+//! Depends only on the protocol crates, so testing one server crate never rebuilds another.
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "test code")]
+
+pub mod accounts;
+pub mod bad_vendor;
+pub mod counted_requests;
+pub mod far_link;
+pub mod garage_server;
+pub mod pen;
+pub mod postgres_server;
+pub mod s3_server;

@@ -1,0 +1,161 @@
+//! One space at a host, everything in one thread, over a store that is a real one.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use engine::{Effect, Engine, EngineConfig, Event, Judge, PeerId, PeerMessage, Space, Vetter};
+use minca_record::constitution::Constitution;
+use minca_record::content_id::ContentId;
+use minca_record::json;
+use minca_sync::envelope::{Envelope, Kind};
+use minca_sync::frame::Frame;
+use minca_sync::message::Message;
+use store::{Holder, Lease, NewSpace, Shard, SpaceBatch, Store, TakeLease};
+
+use testkit::pen::key;
+
+pub const AN_HOUR: Duration = Duration::from_secs(3_600);
+
+/// Takes the store's one shard and has the space carried.
+pub async fn carry(store: &dyn Store, constitution: &Constitution) -> Lease {
+    let taken = store.take_lease(Shard(0), Holder([1; 16]), AN_HOUR).await;
+    let TakeLease::Taken(lease) = taken.unwrap() else {
+        panic!("the shard is somebody else's");
+    };
+    let new = NewSpace {
+        space: constitution.id(),
+        constitution: constitution.canonical(),
+        read_key: None,
+    };
+    store.carry(&lease, &new).await.unwrap();
+    lease
+}
+
+pub struct Host<'a> {
+    store: &'a dyn Store,
+    lease: &'a Lease,
+    space: Space,
+    engine: Engine,
+    vetter: Vetter,
+    /// Versions it committed.
+    pub stored: usize,
+    /// Messages it sent.
+    pub said: Vec<Bytes>,
+}
+
+impl<'a> Host<'a> {
+    /// Opens the space for a first peer, which has just come.
+    pub async fn open(store: &'a dyn Store, lease: &'a Lease, id: ContentId) -> Host<'a> {
+        let door = store.door(&id).await.unwrap().unwrap();
+        let opened = store.open(&id).await.unwrap().unwrap();
+        let read = json::read(&opened.constitution, json::MESSAGE_DEPTH).unwrap();
+        let mut constitution = read.as_object().unwrap().clone();
+        constitution.insert("id", id.to_string());
+        let constitution = Constitution::check(constitution.into()).unwrap();
+        let judge = Judge::open(constitution, &opened.access).unwrap();
+        // One that leaves it to the peer to reconcile.
+        let node = (900..).map(|number| key(number).did());
+        let node = node.into_iter().find(|did| *did > key(90).did()).unwrap();
+        let config = EngineConfig::default();
+        let mut host = Host {
+            store,
+            lease,
+            space: Space {
+                id,
+                is_private: door.read_key.is_some(),
+            },
+            engine: Engine::new(
+                node,
+                opened.sums,
+                judge,
+                door.read_key,
+                opened.terms,
+                config,
+            ),
+            vetter: Vetter::default(),
+            stored: 0,
+            said: Vec::new(),
+        };
+        host.event(Event::PeerJoined {
+            peer: PeerId(1),
+            did: key(90).did(),
+            address: 1,
+        })
+        .await;
+        host
+    }
+
+    /// Takes in a message of the peer, with all that comes of it.
+    pub async fn hear(&mut self, message: &[u8]) {
+        let envelope = Envelope::read(Frame::Binary(message)).unwrap().unwrap();
+        assert!(matches!(envelope.kind, Kind::Sync));
+        let read = Message::read(envelope.payload).unwrap();
+        self.event(Event::Message {
+            peer: PeerId(1),
+            message: PeerMessage::Sync(read),
+            bytes: message.len(),
+        })
+        .await;
+    }
+
+    async fn event(&mut self, event: Event) {
+        let mut events = vec![event];
+        while let Some(event) = events.pop() {
+            let mut effects = Vec::new();
+            self.engine.handle(1_000, event, &mut effects);
+            for effect in effects {
+                if let Some(event) = self.carry_out(effect).await {
+                    events.push(event);
+                }
+            }
+        }
+    }
+
+    async fn carry_out(&mut self, effect: Effect) -> Option<Event> {
+        let id: ContentId = self.space.id;
+        Some(match effect {
+            Effect::Verify { job, versions, .. } => {
+                let space = self.space;
+                let outcomes = versions.into_iter();
+                let outcomes = outcomes.map(|version| self.vetter.vet(version, space));
+                Event::Verified {
+                    job,
+                    outcomes: outcomes.collect(),
+                    notes: self.vetter.notes_checked(),
+                }
+            }
+            Effect::Read { job, wanted } => Event::Found {
+                job,
+                found: Ok(self.store.read(&id, &wanted).await.unwrap()),
+            },
+            Effect::Commit { job, batch } => {
+                self.stored += batch.keep.len();
+                let batch = SpaceBatch { space: id, batch };
+                let answers = self.store.commit(self.lease, &[batch]).await.unwrap();
+                assert!(answers[0].is_ok());
+                Event::Committed {
+                    job,
+                    outcome: Ok(()),
+                }
+            }
+            Effect::Send { peer, message } => {
+                let bytes = message.len();
+                self.said.push(message);
+                Event::Room { peer, bytes }
+            }
+            Effect::ReadVersions {
+                job,
+                ids,
+                max_bytes,
+                ..
+            } => Event::Versions {
+                job,
+                versions: Ok(self.store.versions(&id, &ids, max_bytes).await.unwrap()),
+            },
+            Effect::ReadRuns { .. } | Effect::ReadItems { .. } => {
+                panic!("nothing is compared")
+            }
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,301 @@
+//! A host with subscriptions, and accounts that write in their carry spaces.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bucket::Objects;
+use hosting::names::PASSES;
+use hosting::pass::{pass_body, pass_key};
+use hosting::policy::Policy;
+use hosting::room::Fullness;
+use hosting::subscription::{Carry, Subscription, SubscriptionId};
+use link::{ConnectionId, ToFront};
+use minca_record::constitution::Constitution;
+use minca_record::content_id::ContentId;
+use minca_record::derive::SpaceKey;
+use minca_record::did::Did;
+use minca_record::json::Object;
+use minca_record::signing::SigningKey;
+use sqlx::sqlite::SqliteConnectOptions;
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
+use store::{
+    Holder, HostingStore, NewSpace, Reasons, SqliteStore, Store, SubscriptionChange, Subscriptions,
+    Written,
+};
+use tokio::time::timeout;
+use worker::{Hosting, Stores, WorkerConfig};
+
+use crate::support::{Running, objects, open};
+use testkit::accounts;
+use testkit::pen::{Draft, Pen, id_of, key, text};
+
+pub(crate) const HANGS: Duration = Duration::from_secs(20);
+
+pub(crate) fn config() -> WorkerConfig {
+    WorkerConfig {
+        verify_threads: 1,
+        flush_after: Duration::from_millis(10),
+        compact_after: Duration::from_millis(100),
+        ..WorkerConfig::default()
+    }
+}
+
+/// A host with subscriptions.
+pub(crate) struct Carrier {
+    pub(crate) host: Running,
+    pub(crate) store: Arc<SqliteStore>,
+}
+
+impl Carrier {
+    pub(crate) async fn start() -> Carrier {
+        Carrier::start_in(tempfile::tempdir().unwrap(), Some(false)).await
+    }
+
+    /// One over what another left. `others_write`: whether others may change what is held; without
+    /// it nobody does anything for subscriptions.
+    pub(crate) async fn start_in(folder: tempfile::TempDir, others_write: Option<bool>) -> Carrier {
+        Carrier::start_with(folder, config(), others_write).await
+    }
+
+    pub(crate) async fn start_with(
+        folder: tempfile::TempDir,
+        config: WorkerConfig,
+        others_write: Option<bool>,
+    ) -> Carrier {
+        let objects = objects(&folder).await;
+        Carrier::start_through(folder, config, others_write, objects).await
+    }
+
+    pub(crate) async fn start_through(
+        folder: tempfile::TempDir,
+        config: WorkerConfig,
+        others_write: Option<bool>,
+        objects: Arc<dyn Objects>,
+    ) -> Carrier {
+        let store = Arc::new(open(&folder, "db").await);
+        let hosting = others_write.map(|others_write| Hosting {
+            store: Arc::clone(&store) as Arc<dyn HostingStore>,
+            policy: Policy::free(None),
+            others_write,
+            changed: Arc::default(),
+        });
+        let stores = Stores {
+            spaces: Arc::clone(&store) as Arc<dyn Store>,
+            hosting,
+        };
+        let holder = Holder([7; 16]);
+        let host = Running::start_with(folder, config, stores, holder, objects).await;
+        Carrier { host, store }
+    }
+
+    pub(crate) async fn stop(self) -> tempfile::TempDir {
+        let (_, faulty, folder) = self.host.stop().await;
+        faulty.close().await;
+        folder
+    }
+
+    /// Has a subscription of the account's own key ask for this.
+    pub(crate) async fn subscribe(&self, account: &Account, carry: Option<Carry>, delete_at: u64) {
+        let id = SubscriptionId::Account(account.did());
+        let known = self.store.subscription(&id).await.unwrap();
+        let mut subscription = known.clone().unwrap_or_else(|| Subscription::new(id, 1));
+        subscription.revision += 1;
+        subscription.carry = carry;
+        let carry_space = NewSpace {
+            space: account.carry.id(),
+            constitution: account.carry.canonical(),
+            read_key: account.carry.read_key().copied(),
+        };
+        let change = SubscriptionChange {
+            asked: subscription.carry.as_ref().map(|_| &carry_space),
+            delete_at,
+            ..SubscriptionChange::new(&subscription, known.map(|known| known.revision))
+        };
+        let written = self.store.write_subscription(&change).await;
+        assert_eq!(written.unwrap(), Written::Now);
+        self.host.worker.subscriptions_changed().await;
+    }
+
+    pub(crate) async fn attach(&self, account: &Account) {
+        self.subscribe(account, Some(account.carry()), 0).await;
+    }
+
+    /// Has these spaces frozen on the account's side, and no others. Tells nobody.
+    pub(crate) async fn freeze(&self, account: &Account, frozen: &[ContentId]) {
+        let fullness = match frozen {
+            [] => Fullness::HasRoom,
+            _ => Fullness::FarOver,
+        };
+        let carry = account.carry.id();
+        let room = self.store.write_room(&carry, &[], frozen, fullness);
+        room.await.unwrap();
+    }
+
+    /// Has a space carried for an account, and gives the pass.
+    pub(crate) async fn have_carried(
+        &mut self,
+        account: &mut Account,
+        space: &Constitution,
+    ) -> Object {
+        self.attach(account).await;
+        let pass = account.pass(space, None);
+        self.write(1, account, &pass).await;
+        self.until_held(space, true).await;
+        pass
+    }
+
+    /// Has a device of the account in its carry space, and pushes this there.
+    pub(crate) async fn write(&mut self, connection: u64, account: &Account, version: &Object) {
+        let front = &mut self.host.front;
+        let read_key = *account.carry.read_key().unwrap();
+        let id = account.carry.id();
+        front
+            .admit_on(connection, id, account.did(), read_key)
+            .await;
+        let admitted = ToFront::Admitted {
+            connection: ConnectionId(connection),
+        };
+        assert_eq!(front.next(connection).await, admitted);
+        front.push(connection, version).await;
+        assert_eq!(front.next_stored(connection).await, [id_of(version)]);
+        front.gone(connection).await;
+    }
+
+    /// Has the database fail at a step, and does something that takes it until it has failed there.
+    pub(crate) async fn failing_at(&mut self, step: &str, what: impl AsyncFnOnce(&mut Carrier)) {
+        let failures = &self.host.metrics.store_failures;
+        let failed = failures.with_label_values(&["space"]);
+        let before = failed.get();
+        self.change_schema(format!(
+            "CREATE TRIGGER fails BEFORE {step} BEGIN SELECT RAISE(ABORT, 'told to'); END"
+        ))
+        .await;
+        what(self).await;
+        let wait = async {
+            while failed.get() == before {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        timeout(HANGS, wait).await.expect("it fails");
+    }
+
+    /// Has it work again.
+    pub(crate) async fn mend(&self) {
+        self.change_schema("DROP TRIGGER fails".to_owned()).await;
+    }
+
+    pub(crate) async fn change_schema(&self, statement: String) {
+        let file = self.host.folder.path().join("db/holdfast.sqlite");
+        let options = SqliteConnectOptions::new().filename(file);
+        let mut connection = options.connect().await.unwrap();
+        let changed = sqlx::query(AssertSqlSafe(statement));
+        changed.execute(&mut connection).await.unwrap();
+        connection.close().await.unwrap();
+    }
+
+    pub(crate) async fn is_held(&self, space: &Constitution) -> bool {
+        self.store.door(&space.id()).await.unwrap().is_some()
+    }
+
+    /// Waits until a space is held, or isn't any more.
+    pub(crate) async fn until_held(&self, space: &Constitution, is_held: bool) {
+        let wait = async {
+            while self.is_held(space).await != is_held {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        timeout(HANGS, wait).await.expect("it comes to be so");
+    }
+
+    /// How many passes were read with this result.
+    pub(crate) fn read(&self, result: &str) -> u64 {
+        let passes = &self.host.metrics.passes;
+        passes.with_label_values(&[result]).get()
+    }
+}
+
+/// An account with its carry space.
+pub(crate) struct Account {
+    pub(crate) key: SigningKey,
+    pub(crate) carry: Constitution,
+    pub(crate) space_key: SpaceKey,
+    pub(crate) pen: Pen,
+}
+
+impl Account {
+    pub(crate) fn new(number: u8) -> Account {
+        let key = key(u64::from(number));
+        let space_key = SpaceKey::new([number; 32]);
+        let carry = accounts::private_space(&[key.did()], &space_key);
+        Account {
+            pen: Pen::new(key.clone(), &carry),
+            key,
+            carry,
+            space_key,
+        }
+    }
+
+    pub(crate) fn did(&self) -> Did {
+        self.key.did()
+    }
+
+    pub(crate) fn carry(&self) -> Carry {
+        let invite = accounts::invite(&self.carry, Some(&self.space_key), None, &self.key, None);
+        Carry {
+            account: self.did(),
+            space: self.carry.id(),
+            invite: invite.into(),
+        }
+    }
+
+    /// A record of the carry space with a sealed body, among its passes.
+    pub(crate) fn record(&mut self, at: &str, body: Object) -> Object {
+        self.record_in(PASSES, at, body)
+    }
+
+    /// As [`Account::record`], in any collection.
+    pub(crate) fn record_in(&mut self, collection: &str, at: &str, body: Object) -> Object {
+        let draft = Draft {
+            collection,
+            ..Draft::first("", "")
+        };
+        let carry = self.carry.id();
+        seal(
+            &mut self.pen,
+            &draft,
+            (&self.space_key, carry, at),
+            body,
+            |_| {},
+        )
+    }
+
+    pub(crate) fn pass(&mut self, space: &Constitution, space_key: Option<&SpaceKey>) -> Object {
+        self.record(&pass_key(&space.id()), pass_body(space, space_key))
+    }
+}
+
+pub(crate) fn seal(
+    pen: &mut Pen,
+    draft: &Draft<'_>,
+    (space_key, carry, at): (&SpaceKey, ContentId, &str),
+    body: Object,
+    change: impl FnOnce(&mut Object),
+) -> Object {
+    let collection = draft
+        .prev
+        .map_or(draft.collection, |prev| text(prev, "collection"));
+    let sealed = accounts::sealed(space_key, carry, collection, at, body);
+    let hash = ContentId::of(&sealed.canonical()).to_string();
+    let mut version = pen.write_with(draft, |version| {
+        version.insert("key", at);
+        version.insert("bodyHash", hash);
+        change(version);
+    });
+    version.insert("body", sealed);
+    version
+}
+
+/// A version of a public space.
+pub(crate) fn words(pen: &mut Pen, name: &str) -> Object {
+    pen.write(&Draft::first(name, "words"))
+}

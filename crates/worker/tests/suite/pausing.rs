@@ -1,0 +1,140 @@
+//! A host that is told to leave its bucket as it is, and to go on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::support::{Running, objects};
+use bucket::{Bucket, Pace, Progress, prove_space};
+use minca_record::constitution::Constitution;
+use minca_record::json::Object;
+use store::{Shard, Store};
+use testkit::counted_requests::{Counted, Requests};
+use testkit::pen::{Draft, Pen, key, space};
+use worker::WorkerConfig;
+
+/// Records written and edited: what is dropped of them takes several steps to leave the bucket.
+const RECORDS: usize = 400;
+const PER_MESSAGE: usize = 200;
+
+/// A test that waits longer than this hangs.
+const HANGS: Duration = Duration::from_secs(30);
+
+/// It looks for something to do all the time, and begins paused.
+fn config() -> WorkerConfig {
+    WorkerConfig {
+        verify_threads: 1,
+        segment_bytes: 4_096,
+        compact_after: Duration::ZERO,
+        is_paused: true,
+        ..WorkerConfig::default()
+    }
+}
+
+async fn write_and_edit(host: &mut Running, held: &Constitution) {
+    host.carry(held).await;
+    host.front.join(1, held.id(), key(1).did()).await;
+    let mut pen = Pen::new(key(1), held);
+    let firsts = (0..RECORDS).map(|number| pen.write(&Draft::first(&number.to_string(), "words")));
+    let firsts: Vec<Object> = firsts.collect();
+    let edits = firsts
+        .iter()
+        .map(|it| pen.write(&Draft::after(it, Some("others"))));
+    let edits: Vec<Object> = edits.collect();
+    for versions in [firsts, edits] {
+        for some in versions.chunks(PER_MESSAGE) {
+            host.front.send_versions(1, some).await;
+        }
+        let mut stored = 0;
+        while stored < RECORDS {
+            stored += host.front.next_stored(1).await.len();
+        }
+        assert!(host.worker.flush().await);
+    }
+}
+
+async fn until(mut is_so: impl FnMut() -> bool) {
+    let is_so = async {
+        while !is_so() {
+            tokio::time::sleep(Duration::from_micros(100)).await;
+        }
+    };
+    tokio::time::timeout(HANGS, is_so).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_rewritten_or_deleted_until_told_and_then_all_of_it_is() {
+    let folder = tempfile::tempdir().unwrap();
+    let counted = Counted::new(objects(&folder).await);
+    let through = Arc::new(counted.clone());
+    let mut host = Running::start_through(folder, config(), "db", through.clone()).await;
+    let (held, gone) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
+    write_and_edit(&mut host, &held).await;
+    host.carry(&gone).await;
+    assert!(host.worker.flush().await);
+    assert!(host.worker.delete(gone.id()).await.unwrap());
+    assert!(host.worker.flush().await);
+    let compacted = host.metrics.compactions.with_label_values(&["done"]);
+
+    counted.take();
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert_eq!(counted.take(), Requests::default());
+    assert_eq!(host.metrics.paused.get(), 1);
+
+    // Paused again between two steps of a compaction.
+    let before = host.metrics.segments.get();
+    host.worker.go_on();
+    // Segments are the largest objects by far.
+    until(|| counted.take().bytes_put > 2_000).await;
+    host.worker.pause().await;
+    assert_eq!(compacted.get(), 0);
+    let between = host.metrics.segments.get();
+    assert!(between > before, "the step that had begun was ended");
+    counted.take();
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    let asked = counted.take();
+    assert_eq!((asked.puts, asked.deletes, asked.lists), (0, 0, 0));
+
+    host.worker.go_on();
+    until(|| compacted.get() > 0 && host.metrics.deleted.get() > 0).await;
+    assert_eq!(host.metrics.paused.get(), 0);
+    assert!(host.metrics.segments.get() > between);
+    assert_eq!(host.store.spaces_to_delete(Shard(0), 1).await.unwrap(), []);
+    assert_eq!(host.store.dropped_bodies(&held.id()).await.unwrap(), []);
+
+    host.worker.pause().await;
+    let bucket = Bucket::new(through, "").unwrap();
+    let progress = Progress::default();
+    let proof = prove_space(&*host.store, &bucket, &held.id(), Pace::full(), &progress).await;
+    let proof = proof.unwrap().unwrap();
+    assert_eq!(proof.differences, []);
+    assert!(proof.versions >= 2 * RECORDS as u64);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_proven_until_told() {
+    let folder = tempfile::tempdir().unwrap();
+    let counted = Counted::new(objects(&folder).await);
+    let config = WorkerConfig {
+        prove_after: Duration::ZERO,
+        ..config()
+    };
+    let host = Running::start_through(folder, config, "db", Arc::new(counted.clone())).await;
+    let proven = host.metrics.proofs.with_label_values(&["good"]);
+    host.carry(&space(&[&key(1)], &[])).await;
+    assert!(host.worker.flush().await);
+    counted.take();
+    for _ in 0..2 {
+        let before = proven.get();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        assert_eq!(
+            (proven.get(), counted.take()),
+            (before, Requests::default())
+        );
+        host.worker.go_on();
+        until(|| proven.get() > before).await;
+        host.worker.pause().await;
+        // A proof that was under way reads no more.
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        counted.take();
+    }
+}

@@ -1,0 +1,238 @@
+//! What other clients write to the bucket: taken in while a space is in use, and never touched.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::support::{Running, files};
+use minca_record::constitution::Constitution;
+use minca_record::content_id::ContentId;
+use minca_record::json::Object;
+use minca_record::segment::{SegmentName, SegmentWriter};
+use store::Store;
+use testkit::pen::{Draft, Pen, id_of, key, space};
+use worker::WorkerConfig;
+
+/// Another client's store writer.
+const OTHER: &str = "eeeeeeeeeeeeeeeeeeeeeeeeeeeeeeee";
+
+fn config() -> WorkerConfig {
+    WorkerConfig {
+        verify_threads: 1,
+        flush_after: Duration::from_millis(10),
+        pull_every: Some(Duration::from_millis(10)),
+        ..WorkerConfig::default()
+    }
+}
+
+/// A space's folder in a host's bucket.
+fn folder_of(host: &Running, space: &Constitution) -> PathBuf {
+    host.folder
+        .path()
+        .join("bucket")
+        .join(space.id().to_string())
+}
+
+/// Brings what is in one folder into another, as a service does that keeps them level.
+fn bring(from: &Path, to: &Path) {
+    for file in files(from.to_owned()) {
+        let there = to.join(file.strip_prefix(from).unwrap());
+        if !there.exists() {
+            std::fs::create_dir_all(there.parent().unwrap()).unwrap();
+            let part = there.with_extension("tmp");
+            std::fs::copy(&file, &part).unwrap();
+            std::fs::rename(part, there).unwrap();
+        }
+    }
+}
+
+/// Puts a segment there as another client.
+fn put(host: &Running, space: &Constitution, counter: u64, versions: &[&Object]) -> PathBuf {
+    let mut segment = SegmentWriter::new();
+    for version in versions {
+        segment.push(&version.canonical());
+    }
+    let bytes = segment.finish();
+    let name = SegmentName::of(counter, &bytes).to_string();
+    write(host, space, &name, &bytes)
+}
+
+fn write(host: &Running, space: &Constitution, name: &str, bytes: &[u8]) -> PathBuf {
+    let folder = folder_of(host, space).join(OTHER);
+    std::fs::create_dir_all(&folder).unwrap();
+    let part = folder.join("part.tmp");
+    std::fs::write(&part, bytes).unwrap();
+    std::fs::rename(part, folder.join(name)).unwrap();
+    folder.join(name)
+}
+
+async fn until(what: impl AsyncFn() -> bool) {
+    let began = std::time::Instant::now();
+    while !what().await {
+        assert!(began.elapsed() < Duration::from_secs(20), "it hangs");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+async fn holds(host: &Running, space: &Constitution, versions: &[ContentId]) -> bool {
+    let held = host.store.versions(&space.id(), versions, usize::MAX).await;
+    held.unwrap().len() == versions.len()
+}
+
+fn pulled(host: &Running, outcome: &str) -> u64 {
+    host.metrics.pulled.with_label_values(&[outcome]).get()
+}
+
+#[tokio::test]
+async fn two_hosts_whose_folders_are_kept_level_see_each_others_versions() {
+    let space = space(&[&key(1)], &[]);
+    let mut pen = Pen::new(key(1), &space);
+    // What is being taken in isn't noted as being in the bucket yet, and would be written anew.
+    let config = || WorkerConfig {
+        flush_after: Duration::from_secs(3_600),
+        ..config()
+    };
+    let mut hosts = [
+        Running::start(config()).await,
+        Running::start(config()).await,
+    ];
+    for host in &mut hosts {
+        host.carry(&space).await;
+        host.front.join(1, space.id(), key(7).did()).await;
+    }
+    let mut all = Vec::new();
+    for (from, to) in [(0, 1), (1, 0), (0, 1)] {
+        let version = pen.write(&Draft::first(&format!("note{}", all.len()), "one"));
+        all.push(id_of(&version));
+        hosts[from].front.join(2, space.id(), key(1).did()).await;
+        hosts[from].front.push(2, &version).await;
+        hosts[from].front.next_stored(2).await;
+        hosts[from].front.gone(2).await;
+        assert!(hosts[from].worker.flush().await);
+        bring(
+            &folder_of(&hosts[from], &space),
+            &folder_of(&hosts[to], &space),
+        );
+        // Whoever is connected there has it at once.
+        while hosts[to].front.next_pushed(1).await != id_of(&version) {}
+        assert!(holds(&hosts[to], &space, &all).await);
+        let id = space.id();
+        let left = || hosts[to].store.unsegmented(&id, 1);
+        until(async || left().await.unwrap().is_empty()).await;
+    }
+    for host in &hosts {
+        assert!(host.worker.flush().await);
+        assert_eq!(host.segments(), 3, "nobody writes the other's anew");
+    }
+}
+
+#[tokio::test]
+async fn what_is_no_segment_is_passed_over_and_what_waits_is_read_again() {
+    let space = space(&[&key(1)], &[]);
+    let mut pen = Pen::new(key(1), &space);
+    let first = pen.write(&Draft::first("changes", "one"));
+    let second = pen.write(&Draft::after(&first, Some("two")));
+    let mut host = Running::start(config()).await;
+    host.carry(&space).await;
+    let damaged = write(
+        &host,
+        &space,
+        "000001-0011223344556677.seg",
+        b"half of a segm",
+    );
+    let older = br#"{"v":7,"versions":[]}"#;
+    let name = SegmentName::of(2, older).to_string();
+    write(&host, &space, &name, older);
+    put(&host, &space, 4, &[&second]);
+    let huge = vec![b' '; (16 << 20) + 1];
+    let name = SegmentName::of(5, &huge).to_string();
+    write(&host, &space, &name, &huge);
+    host.front.join(1, space.id(), key(7).did()).await;
+    until(async || pulled(&host, "damaged") > 1 && pulled(&host, "waits") > 1).await;
+    assert_eq!(
+        pulled(&host, "read"),
+        1,
+        "another format holds nothing, and is read once"
+    );
+    assert!(!holds(&host, &space, &[id_of(&second)]).await);
+
+    put(&host, &space, 3, &[&first]);
+    until(async || pulled(&host, "read") == 3).await;
+    assert!(holds(&host, &space, &[id_of(&first), id_of(&second)]).await);
+    assert!(damaged.exists() && pulled(&host, "too_large") > 0);
+}
+
+#[tokio::test]
+async fn what_others_wrote_is_never_rewritten_or_deleted_and_what_they_take_away_is_written_anew() {
+    let space = space(&[&key(1)], &[]);
+    let mut pen = Pen::new(key(1), &space);
+    let mut host = Running::start(WorkerConfig {
+        compact_after: Duration::ZERO,
+        ..config()
+    })
+    .await;
+    host.carry(&space).await;
+    let mut theirs = Vec::new();
+    let mut ids = Vec::new();
+    // As many small segments as make a compaction worth it, with bodies that are superseded.
+    let mut last = pen.write(&Draft::first("changes", "version"));
+    for counter in 1..=12 {
+        theirs.push(put(&host, &space, counter, &[&last]));
+        ids.push(id_of(&last));
+        last = pen.write(&Draft::after(&last, Some("version")));
+    }
+    host.front.join(1, space.id(), key(1).did()).await;
+    until(async || pulled(&host, "read") == 12).await;
+    host.front.push(1, &last).await;
+    assert!(host.worker.flush().await);
+    let compacted = host.metrics.compactions.with_label_values(&["done"]);
+    until(async || compacted.get() > 0).await;
+    assert!(theirs.iter().all(|file| file.exists()));
+
+    // What they take away is in the host's own segments then.
+    std::fs::remove_file(&theirs[0]).unwrap();
+    let keys = async || host.store.segment_keys(&space.id()).await.unwrap();
+    let is_forgotten = async || {
+        keys()
+            .await
+            .iter()
+            .all(|key| !theirs[0].ends_with(&key.name))
+    };
+    until(is_forgotten).await;
+    assert!(host.worker.flush().await);
+    let own: String = files(folder_of(&host, &space))
+        .iter()
+        .filter(|file| !file.to_str().unwrap().contains(OTHER))
+        .map(|file| std::fs::read_to_string(file).unwrap())
+        .collect();
+    assert!(own.contains(&ids[0].to_string()));
+
+    host.worker.delete(space.id()).await.unwrap();
+    until(async || host.metrics.deleted.get() == 1).await;
+    assert!(theirs[1..].iter().all(|file| file.exists()));
+}
+
+#[tokio::test]
+async fn a_copy_that_is_refused_is_not_taken_for_the_genuine_version() {
+    let space = space(&[&key(1)], &[]);
+    let genuine = Pen::new(key(1), &space).write(&Draft::first("changes", "genuine words"));
+    let mut host = Running::start(WorkerConfig {
+        flush_after: Duration::from_secs(3_600),
+        ..config()
+    })
+    .await;
+    host.carry(&space).await;
+    let mut copy = genuine.clone();
+    copy.insert("body", "others");
+    put(&host, &space, 1, &[&copy]);
+    host.front.join(1, space.id(), key(1).did()).await;
+    host.front.push(1, &genuine).await;
+    host.front.next_stored(1).await;
+    put(&host, &space, 2, &[&copy]);
+    until(async || pulled(&host, "read") == 2).await;
+    assert!(host.worker.flush().await);
+    assert_eq!(
+        host.segments(),
+        3,
+        "the host has the genuine one in its own"
+    );
+}

@@ -1,0 +1,173 @@
+//! A host whose database is lost, and what it had.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bucket::Objects;
+use engine::rows::Wanted;
+use minca_record::constitution::Constitution;
+use minca_record::content_id::ContentId;
+use store::{LostSpace, NewSpace, Shard, Store};
+use worker::WorkerConfig;
+
+use crate::support::{Running, files, objects, open, take_lease};
+use testkit::pen::{Draft, Pen, id_of, key, space};
+
+/// Every version has a segment of its own, so that they come back in any order.
+pub(crate) fn config() -> WorkerConfig {
+    WorkerConfig {
+        verify_threads: 1,
+        idle_close: Duration::from_millis(50),
+        segment_bytes: 1,
+        ..WorkerConfig::default()
+    }
+}
+
+/// What a host held when its database was lost.
+pub(crate) struct Lost {
+    pub(crate) space: Constitution,
+    /// Ids of all versions it held.
+    pub(crate) versions: Vec<ContentId>,
+    /// One that was superseded, and what superseded it.
+    pub(crate) superseded: (ContentId, ContentId),
+}
+
+pub(crate) async fn lose_a_database() -> (tempfile::TempDir, Lost) {
+    lose_a_database_of(10, 30).await
+}
+
+/// Guests are assigned, and a member who writes what only a member may; a record changes.
+pub(crate) async fn lose_a_database_of(guests: u64, notes: usize) -> (tempfile::TempDir, Lost) {
+    let founder = key(1);
+    let space = space(&[&founder], &[]);
+    let mut founder = Pen::new(founder, &space);
+    let mut member = Pen::new(key(2), &space);
+    let mut versions = Vec::new();
+    let mut seen = Vec::new();
+    for number in 10..10 + guests {
+        let change = founder.assign(&key(number).did(), "guest", true, &seen);
+        seen = vec![id_of(&change)];
+        versions.push(change);
+    }
+    let joins = founder.assign(&key(2).did(), "guest", true, &seen);
+    seen = vec![id_of(&joins)];
+    versions.push(joins);
+    let owner = minca_record::hash::hex40(&key(2).did().to_string());
+    for number in 0..notes {
+        versions.push(member.write_with(&Draft::first("", "one"), |version| {
+            version.insert("key", format!("{owner}:{number}"));
+            version.insert("seen", vec![seen[0].to_string().into()]);
+        }));
+    }
+    let first = founder.write(&Draft::first("changes", "to be superseded"));
+    let second = founder.write(&Draft::after(&first, Some("two")));
+    let superseded = (id_of(&first), id_of(&second));
+    versions.extend([first, second]);
+
+    let mut host = Running::start(config()).await;
+    host.carry(&space).await;
+    host.front.join(1, space.id(), key(1).did()).await;
+    for version in &versions {
+        host.front.push(1, version).await;
+        host.front.next_stored(1).await;
+        // Some are superseded only once they are in the bucket.
+        assert!(host.worker.flush().await);
+    }
+    let (flushed, store, folder) = host.stop().await;
+    assert!(flushed);
+    store.close().await;
+    let lost = Lost {
+        space,
+        versions: versions.iter().map(id_of).collect(),
+        superseded,
+    };
+    (folder, lost)
+}
+
+/// The space as `holdfast restore` finds it.
+pub(crate) fn lost_space(lost: &Lost) -> LostSpace {
+    LostSpace {
+        space: NewSpace {
+            space: lost.space.id(),
+            constitution: lost.space.canonical(),
+            read_key: None,
+        },
+        revision: 1,
+        written: 1,
+        by_operator: true,
+    }
+}
+
+/// A worker over the bucket, with a database that knows of the space and of nothing in it.
+pub(crate) async fn start_anew(
+    folder: tempfile::TempDir,
+    lost: &Lost,
+    config: WorkerConfig,
+) -> Running {
+    let bucket = objects(&folder).await;
+    start_anew_through(folder, lost, config, bucket).await
+}
+
+/// As [`start_anew`], reaching the bucket through another store.
+pub(crate) async fn start_anew_through(
+    folder: tempfile::TempDir,
+    lost: &Lost,
+    config: WorkerConfig,
+    bucket: Arc<dyn Objects>,
+) -> Running {
+    make_known(&folder, lost).await;
+    Running::start_through(folder, config, "new", bucket).await
+}
+
+/// Has a new database know of the space, and of nothing in it.
+pub(crate) async fn make_known(folder: &tempfile::TempDir, lost: &Lost) {
+    let store = open(folder, "new").await;
+    let lease = take_lease(&store).await;
+    assert_eq!(
+        store
+            .carry_lost(&lease, &[lost_space(lost)], false)
+            .await
+            .unwrap(),
+        1
+    );
+    store.release_lease(&lease).await.unwrap();
+    store.close().await;
+}
+
+/// Waits until nothing is left to read back.
+pub(crate) async fn until_all_is_back(host: &Running) {
+    let left = || host.store.spaces_to_restore(Shard(0), 1);
+    while !left().await.unwrap().is_empty() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+pub(crate) async fn holds_all(host: &Running, lost: &Lost) {
+    let wanted = Wanted {
+        versions: lost.versions.clone(),
+        ..Wanted::default()
+    };
+    let found = host.store.read(&lost.space.id(), &wanted).await.unwrap();
+    assert_eq!(found.versions.len(), lost.versions.len());
+    let (first, second) = lost.superseded;
+    assert!(!found.versions[&first].whole, "its body stays dropped");
+    assert!(found.versions[&second].whole);
+    let waiting = host.store.unsegmented(&lost.space.id(), 1).await.unwrap();
+    assert_eq!(waiting, [], "all of it is in the bucket");
+}
+
+/// The texts of all bodies in a bucket's segments.
+pub(crate) fn bucket_text(folder: &tempfile::TempDir) -> String {
+    // One may be gone since it was listed.
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    segments(folder).into_iter().map(read).collect()
+}
+
+/// The segments of a bucket.
+pub(crate) fn segments(folder: &tempfile::TempDir) -> Vec<PathBuf> {
+    let mut segments = files(folder.path().join("bucket"));
+    segments.retain(|path| path.extension().is_some_and(|it| it == "seg"));
+    segments.sort();
+    segments
+}

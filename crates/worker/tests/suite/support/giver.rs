@@ -1,0 +1,117 @@
+//! A device that has files, played by hand: it gives the host what it is asked for.
+
+use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
+
+use minca_record::content_id::ContentId;
+use minca_record::files::{CHUNK, ChunkList, FileId, NamedFile};
+use minca_record::json::{Object, Value};
+use minca_sync::message::{
+    MAX_FILE_BYTES, Message, Part, WantFile, write_file_bytes, write_file_done,
+};
+
+use super::Front;
+use testkit::pen::{Draft, Pen};
+
+/// A file's stored bytes: any will do, nobody here can open them.
+pub fn stored(size: usize, seed: u8) -> Vec<u8> {
+    (0..size).map(|at| (at / 7 + at) as u8 ^ seed).collect()
+}
+
+/// A file by its id and size.
+pub fn named(stored: &[u8]) -> NamedFile {
+    let list = ChunkList::of_file(stored).unwrap();
+    NamedFile {
+        id: list.id(),
+        size: list.size(),
+    }
+}
+
+/// A version that names files.
+pub fn naming(pen: &mut Pen, draft: &Draft<'_>, files: &[NamedFile]) -> Object {
+    let entry = |file: &NamedFile| {
+        Value::from(Object::from([
+            ("hash", Value::from(file.id.to_string())),
+            ("size", Value::from(file.size)),
+        ]))
+    };
+    let files: Vec<Value> = files.iter().map(entry).collect();
+    pen.write_with(draft, |version| drop(version.insert("files", files)))
+}
+
+/// See the module's documentation.
+#[derive(Default)]
+pub struct Giver {
+    files: BTreeMap<FileId, Vec<u8>>,
+    /// Chunks it gave.
+    pub chunks: usize,
+    /// Their bytes.
+    pub bytes: usize,
+    /// What the host said it stored.
+    pub stored: HashSet<ContentId>,
+}
+
+impl Giver {
+    pub fn has(files: &[Vec<u8>]) -> Giver {
+        let files = files.iter().map(|file| (named(file).id, file.clone()));
+        Giver {
+            files: files.collect(),
+            ..Giver::default()
+        }
+    }
+
+    /// Answers what comes on a connection until `is_done` says so.
+    pub async fn give_until(
+        &mut self,
+        front: &mut Front,
+        connection: u64,
+        mut is_done: impl AsyncFnMut(&Giver) -> bool,
+    ) {
+        while !is_done(self).await {
+            let moment = Duration::from_millis(5);
+            match front.next_sync_within(connection, moment).await {
+                Some(Message::WantFile(want)) => self.answer(front, connection, &want).await,
+                Some(Message::Stored(stored)) => self.stored.extend(stored.ids),
+                _ => {}
+            }
+        }
+    }
+
+    async fn answer(&mut self, front: &mut Front, connection: u64, want: &WantFile) {
+        let mut missing = Vec::new();
+        for part in want.asked.parts() {
+            let Some(bytes) = self.part(&want.file, part) else {
+                missing.push(part);
+                continue;
+            };
+            if matches!(part, Part::Chunk(_)) {
+                self.chunks += 1;
+                self.bytes += bytes.len();
+            }
+            for (index, piece) in bytes.chunks(MAX_FILE_BYTES).enumerate() {
+                let at = (index * MAX_FILE_BYTES) as u64;
+                front
+                    .say_sync(connection, |out| {
+                        write_file_bytes(out, want.id, &want.file, part, at, piece);
+                    })
+                    .await;
+            }
+        }
+        front
+            .say_sync(connection, |out| {
+                write_file_done(out, want.id, &want.file, &missing);
+            })
+            .await;
+    }
+
+    fn part(&self, file: &FileId, part: Part) -> Option<Vec<u8>> {
+        let bytes = self.files.get(file)?;
+        match part {
+            Part::List => Some(ChunkList::of_file(bytes)?.as_bytes().to_vec()),
+            Part::Chunk(index) => {
+                let chunk = bytes.chunks(CHUNK as usize).nth(index as usize);
+                chunk.map(<[u8]>::to_vec)
+            }
+        }
+    }
+}

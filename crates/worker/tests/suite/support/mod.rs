@@ -1,0 +1,404 @@
+//! What the worker's tests share: a worker over SQLite and a folder, and the
+//! front-end's end of its link, played by hand.
+
+pub mod giver;
+pub mod store;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use testkit::pen;
+
+use ::store::{Holder, Lease, NewSpace, Shard, SqliteStore, TakeLease};
+use bucket::{Bucket, FolderStore, Objects};
+use bytes::Bytes;
+use link::{ConnectionId, DoorAnswer, FrontEnd, ToFront, ToWorker};
+use minca_record::constitution::Constitution;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_record::files::ChunkList;
+use minca_record::json::{Object, Value};
+use minca_sync::envelope::{Envelope, write_sync};
+use minca_sync::frame::Frame;
+use minca_sync::message::{Hello, Message, write_push_update, write_versions};
+use prometheus::Registry;
+use tokio::time::timeout;
+use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
+
+use store::{Faulty, FaultyStore};
+use testkit::pen::key;
+
+/// A test that waits longer than this hangs.
+const HANGS: Duration = Duration::from_secs(20);
+
+/// A worker and what it works over.
+pub struct Running {
+    pub worker: Worker,
+    pub front: Front,
+    pub store: Arc<FaultyStore>,
+    pub folder: tempfile::TempDir,
+    pub metrics: WorkerMetrics,
+}
+
+impl Running {
+    /// One over SQLite.
+    pub async fn start(config: WorkerConfig) -> Running {
+        let folder = tempfile::tempdir().unwrap();
+        Running::start_again(folder, config, "db").await
+    }
+
+    /// One over a store that others may have open.
+    pub async fn start_on(
+        config: WorkerConfig,
+        store: Arc<dyn ::store::Store>,
+        holder: Holder,
+    ) -> Running {
+        let folder = tempfile::tempdir().unwrap();
+        let objects = objects(&folder).await;
+        Running::start_in(folder, config, store, holder, objects).await
+    }
+
+    /// One over the bucket that another left in `folder`, and a database there of this name.
+    pub async fn start_again(
+        folder: tempfile::TempDir,
+        config: WorkerConfig,
+        database: &str,
+    ) -> Running {
+        let objects = objects(&folder).await;
+        Running::start_through(folder, config, database, objects).await
+    }
+
+    /// As [`Running::start_again`], reaching the bucket through another store.
+    pub async fn start_through(
+        folder: tempfile::TempDir,
+        config: WorkerConfig,
+        database: &str,
+        objects: Arc<dyn Objects>,
+    ) -> Running {
+        let store = Arc::new(open(&folder, database).await);
+        Running::start_in(folder, config, store, Holder([7; 16]), objects).await
+    }
+
+    /// One over a store and a bucket.
+    pub async fn start_in(
+        folder: tempfile::TempDir,
+        config: WorkerConfig,
+        store: Arc<dyn ::store::Store>,
+        holder: Holder,
+        objects: Arc<dyn Objects>,
+    ) -> Running {
+        let stores = Stores::from(store);
+        Running::start_with(folder, config, stores, holder, objects).await
+    }
+
+    /// One that may have subscriptions.
+    pub async fn start_with(
+        folder: tempfile::TempDir,
+        config: WorkerConfig,
+        stores: Stores,
+        holder: Holder,
+        objects: Arc<dyn Objects>,
+    ) -> Running {
+        let store = Arc::new(Faulty::over(stores.spaces));
+        let stores = Stores {
+            spaces: Arc::clone(&store) as Arc<dyn ::store::Store>,
+            ..stores
+        };
+        let bucket = Bucket::new(objects, "").unwrap();
+        let (front, end) = link::pair();
+        let metrics = WorkerMetrics::register(&Registry::new()).unwrap();
+        let worker = Worker::start(
+            config,
+            key(900).did(),
+            holder,
+            stores,
+            bucket,
+            end,
+            metrics.clone(),
+        )
+        .await
+        .unwrap();
+        Running {
+            worker,
+            front: Front::new(front),
+            store,
+            folder,
+            metrics,
+        }
+    }
+
+    pub async fn carry(&self, space: &Constitution) {
+        self.carry_with(space, None).await;
+    }
+
+    pub async fn carry_with(&self, space: &Constitution, read_key: Option<Did>) {
+        let space = NewSpace {
+            space: space.id(),
+            constitution: space.canonical(),
+            read_key,
+        };
+        self.worker.carry(&space).await.unwrap();
+    }
+
+    /// Waits until so many spaces are open.
+    pub async fn open_spaces(&self, count: i64) {
+        let open = self.metrics.spaces.with_label_values(&["open"]);
+        timeout(HANGS, async {
+            while open.get() != count {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        })
+        .await
+        .expect("spaces open or close");
+    }
+
+    /// How often a limit of sync took effect.
+    pub fn limited(&self, limit: &str) -> u64 {
+        self.metrics.limited.with_label_values(&[limit]).get()
+    }
+
+    pub fn segments(&self) -> usize {
+        files(self.folder.path().join("bucket"))
+            .iter()
+            .filter(|path| path.extension().is_some_and(|it| it == "seg"))
+            .count()
+    }
+
+    /// Drops the link and stops the worker.
+    pub async fn stop(self) -> (bool, Arc<FaultyStore>, tempfile::TempDir) {
+        drop(self.front);
+        let flushed = timeout(HANGS, self.worker.stop()).await.expect("stops");
+        (flushed, self.store, self.folder)
+    }
+}
+
+/// The lease of a database that no worker has open.
+pub async fn take_lease(store: &dyn ::store::Store) -> Lease {
+    let lasts = Duration::from_secs(3_600);
+    let taken = store.take_lease(Shard(0), Holder([9; 16]), lasts).await;
+    let TakeLease::Taken(lease) = taken.unwrap() else {
+        panic!("somebody holds the lease");
+    };
+    lease
+}
+
+/// The bucket in a folder.
+pub async fn objects(folder: &tempfile::TempDir) -> Arc<dyn Objects> {
+    let bucket = folder.path().join("bucket");
+    std::fs::create_dir_all(&bucket).unwrap();
+    Arc::new(FolderStore::open(bucket, "test").await.unwrap())
+}
+
+/// A database in a folder.
+pub async fn open(folder: &tempfile::TempDir, database: &str) -> SqliteStore {
+    let database = folder.path().join(database);
+    std::fs::create_dir_all(&database).unwrap();
+    SqliteStore::open(&database).await.unwrap()
+}
+
+pub fn files(folder: PathBuf) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            found.extend(files(path));
+        } else {
+            found.push(path);
+        }
+    }
+    found
+}
+
+/// What a peer is sent, if it is a sync message.
+pub fn sync_of(message: ToFront) -> Option<Message> {
+    match message {
+        ToFront::Send { bytes, .. } => {
+            let envelope = Envelope::read(Frame::Binary(&bytes)).unwrap().unwrap();
+            Message::read(envelope.payload).ok()
+        }
+        other => panic!("expected a message, got {other:?}"),
+    }
+}
+
+/// A front-end's end, played by hand.
+pub struct Front {
+    end: FrontEnd,
+    /// What came for other connections than the one that was waited for.
+    kept: BTreeMap<ConnectionId, Vec<ToFront>>,
+}
+
+impl Front {
+    fn new(end: FrontEnd) -> Front {
+        Front {
+            end,
+            kept: BTreeMap::new(),
+        }
+    }
+
+    pub async fn admit(&mut self, connection: u64, space: ContentId, peer: Did) {
+        self.admit_from(connection, connection, space, peer).await;
+    }
+
+    pub async fn admit_from(&mut self, address: u64, connection: u64, space: ContentId, peer: Did) {
+        self.say(ToWorker::Admit {
+            connection: ConnectionId(connection),
+            space,
+            peer,
+            read_key: None,
+            address,
+        })
+        .await;
+    }
+
+    pub async fn admit_on(&mut self, connection: u64, space: ContentId, peer: Did, read_key: Did) {
+        self.say(ToWorker::Admit {
+            connection: ConnectionId(connection),
+            space,
+            peer,
+            read_key: Some(read_key),
+            address: connection,
+        })
+        .await;
+    }
+
+    /// What a proof for a space is judged against.
+    pub async fn door(&mut self, ask: u64, space: ContentId) -> DoorAnswer {
+        self.say(ToWorker::Ask { ask, space }).await;
+        match self.next(ask).await {
+            ToFront::Door { door, .. } => door,
+            other => panic!("expected a door, got {other:?}"),
+        }
+    }
+
+    /// Admits a peer and waits until it is in.
+    pub async fn join(&mut self, connection: u64, space: ContentId, peer: Did) {
+        self.admit(connection, space, peer).await;
+        let answer = self.next(connection).await;
+        let connection = ConnectionId(connection);
+        assert_eq!(answer, ToFront::Admitted { connection });
+    }
+
+    pub async fn gone(&mut self, connection: u64) {
+        let connection = ConnectionId(connection);
+        self.say(ToWorker::Gone { connection }).await;
+    }
+
+    pub async fn say(&mut self, message: ToWorker) {
+        self.end.send(message).await.unwrap();
+    }
+
+    pub async fn say_sync(&mut self, connection: u64, write: impl FnOnce(&mut Vec<u8>)) {
+        let bytes = Bytes::from(write_sync(&key(1).did(), write));
+        let connection = ConnectionId(connection);
+        self.say(ToWorker::Message { connection, bytes }).await;
+    }
+
+    pub async fn push(&mut self, connection: u64, version: &Object) {
+        let version = version.canonical();
+        self.say_sync(connection, |out| write_push_update(out, &version))
+            .await;
+    }
+
+    pub async fn send_versions(&mut self, connection: u64, versions: &[Object]) {
+        let versions: Vec<Vec<u8>> = versions.iter().map(Object::canonical).collect();
+        self.say_sync(connection, |out| {
+            write_versions(out, None, versions.iter().map(Vec::as_slice));
+        })
+        .await;
+    }
+
+    /// What comes next for a connection; bytes given back are passed over, and what
+    /// is sent to it is taken at once.
+    pub async fn next(&mut self, connection: u64) -> ToFront {
+        let next = self.next_within(connection, HANGS).await;
+        next.expect("an answer")
+    }
+
+    /// As [`Front::next`]; `None` where nothing comes for so long.
+    pub async fn next_within(&mut self, connection: u64, wait: Duration) -> Option<ToFront> {
+        let wanted = ConnectionId(connection);
+        if let Some(kept) = self.kept.get_mut(&wanted).filter(|kept| !kept.is_empty()) {
+            return Some(kept.remove(0));
+        }
+        loop {
+            let message = timeout(wait, self.end.recv()).await.ok()?;
+            let message = message.expect("the link is up");
+            let of = match &message {
+                ToFront::Door { ask, .. } => ConnectionId(*ask),
+                ToFront::Room { .. } | ToFront::HeldUp { .. } => continue,
+                ToFront::Admitted { connection }
+                | ToFront::Refused { connection, .. }
+                | ToFront::Close { connection, .. } => *connection,
+                ToFront::Send { connection, bytes } => {
+                    let (connection, bytes) = (*connection, bytes.len() as u32);
+                    self.say(ToWorker::Room { connection, bytes }).await;
+                    connection
+                }
+            };
+            if of == wanted {
+                return Some(message);
+            }
+            self.kept.entry(of).or_default().push(message);
+        }
+    }
+
+    /// The next sync message to a connection.
+    pub async fn next_sync(&mut self, connection: u64) -> Message {
+        loop {
+            let next = self.next(connection).await;
+            if let Some(message) = sync_of(next) {
+                return message;
+            }
+        }
+    }
+
+    /// The next sync message to a connection, if one comes next and within so long.
+    pub async fn next_sync_within(&mut self, connection: u64, wait: Duration) -> Option<Message> {
+        sync_of(self.next_within(connection, wait).await?)
+    }
+
+    pub async fn next_hello(&mut self, connection: u64) -> Hello {
+        loop {
+            if let Message::Hello(hello) = self.next_sync(connection).await {
+                return hello;
+            }
+        }
+    }
+
+    pub async fn next_stored(&mut self, connection: u64) -> Vec<ContentId> {
+        loop {
+            if let Message::Stored(stored) = self.next_sync(connection).await {
+                return stored.ids;
+            }
+        }
+    }
+
+    pub async fn next_pushed(&mut self, connection: u64) -> ContentId {
+        loop {
+            if let Message::PushUpdate(push) = self.next_sync(connection).await {
+                return pen::id_of(&push.version);
+            }
+        }
+    }
+
+    /// The code a connection is closed or refused with, whatever comes before.
+    pub async fn next_code(&mut self, connection: u64) -> u16 {
+        loop {
+            match self.next(connection).await {
+                ToFront::Close { code, .. } | ToFront::Refused { code, .. } => return code,
+                _ => {}
+            }
+        }
+    }
+}
+
+/// A version that names a file.
+pub fn naming(pen: &mut pen::Pen, list: &ChunkList) -> Object {
+    let mut file = Object::new();
+    file.insert("hash", list.id().to_string());
+    file.insert("size", list.size());
+    pen.write_with(&pen::Draft::first("file", "text"), |version| {
+        version.insert("files", vec![Value::from(file)]);
+    })
+}

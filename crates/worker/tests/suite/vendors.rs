@@ -1,0 +1,197 @@
+//! Random runs of a worker against a vendor with faults, after each of which the database is
+//! lost: all that was committed is read back, and nothing else.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::support::{Running, files, objects, open};
+use bucket::{Bucket, Carried};
+use engine::rows::{Found, Wanted};
+use futures::TryStreamExt;
+use link::ToFront;
+use minca_record::constitution::Constitution;
+use minca_record::content_id::ContentId;
+use minca_record::json::Object;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use store::{Holder, LostSpace, NewSpace, Shard, Store, TakeLease};
+use testkit::bad_vendor::{BadVendor, Told};
+use testkit::pen::{Draft, Pen, id_of, key, space};
+use worker::WorkerConfig;
+
+const SEEDS: std::ops::Range<u64> = 0..6;
+const WRITES: usize = 80;
+
+fn config() -> WorkerConfig {
+    WorkerConfig {
+        verify_threads: 1,
+        idle_close: Duration::from_millis(50),
+        flush_after: Duration::from_millis(5),
+        compact_after: Duration::ZERO,
+        segment_bytes: 8_000,
+        ..WorkerConfig::default()
+    }
+}
+
+#[tokio::test]
+async fn all_that_was_committed_is_read_back_and_what_was_deleted_is_not() {
+    for seed in SEEDS {
+        let _told = Told(seed);
+        run(seed).await;
+    }
+}
+
+async fn run(seed: u64) {
+    let mut dice = StdRng::seed_from_u64(seed);
+    let (kept, deleted) = (space(&[&key(1)], &[]), space(&[&key(3)], &[]));
+    let folder = tempfile::tempdir().unwrap();
+    let vendor = BadVendor::new(objects(&folder).await, seed);
+    vendor.fail_one_in(60);
+    let start = |folder, database| {
+        let objects = Arc::new(vendor.clone());
+        Running::start_through(folder, config(), database, objects)
+    };
+
+    let mut host = start(folder, "old").await;
+    host.carry(&kept).await;
+    host.carry(&deleted).await;
+    let mut other = Pen::new(key(3), &deleted);
+    host.front.join(2, deleted.id(), key(3).did()).await;
+    for number in 0..5 {
+        let version = other.write(&Draft::first(&number.to_string(), "to be deleted"));
+        host.front.push(2, &version).await;
+        host.front.next_stored(2).await;
+    }
+    host.worker.flush().await;
+    assert!(host.worker.delete(deleted.id()).await.unwrap());
+
+    let mut pen = Pen::new(key(1), &kept);
+    let mut versions = Vec::new();
+    for some in 0..4 {
+        host.front.join(1, kept.id(), key(1).did()).await;
+        write_some(&mut host, &mut pen, &mut versions, &mut dice).await;
+        if some < 3 {
+            let (_, store, folder) = host.stop().await;
+            store.close().await;
+            host = start(folder, "old").await;
+        }
+    }
+
+    vendor.behave();
+    while !host.worker.flush().await {}
+    let left = || host.store.spaces_to_delete(Shard(0), 1);
+    while !left().await.unwrap().is_empty() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let before = stored(&host, &kept, &versions).await;
+    assert_eq!(before.versions.len(), versions.len());
+    let (is_flushed, store, folder) = host.stop().await;
+    assert!(is_flushed);
+    store.close().await;
+
+    restore(&folder, &kept, &deleted, false).await;
+    vendor.misbehave();
+    let mut host = start(folder, "new").await;
+    for connection in 1.. {
+        host.front.admit(connection, kept.id(), key(1).did()).await;
+        if matches!(host.front.next(connection).await, ToFront::Admitted { .. }) {
+            break;
+        }
+    }
+    let (_, store, folder) = host.stop().await;
+    store.close().await;
+
+    // What came damaged each time it was read is still in the bucket.
+    vendor.behave();
+    restore(&folder, &kept, &deleted, true).await;
+    let mut host = start(folder, "new").await;
+    host.front.join(1, kept.id(), key(1).did()).await;
+    assert_eq!(
+        stored(&host, &kept, &versions).await.versions,
+        before.versions
+    );
+    let tally = host.store.tally(&kept.id()).await.unwrap().unwrap();
+    assert_eq!(tally.versions, versions.len() as u64);
+}
+
+/// Writes records, and versions after those there are.
+async fn write_some(
+    host: &mut Running,
+    pen: &mut Pen,
+    versions: &mut Vec<Object>,
+    dice: &mut StdRng,
+) {
+    let mut heads: Vec<Object> = Vec::new();
+    for _ in 0..WRITES / 4 {
+        let name = versions.len().to_string();
+        let words = "some words ".repeat(dice.random_range(1..40));
+        let at = dice.random_range(0..=heads.len() * 2);
+        let version = match heads.get(at) {
+            Some(head) => {
+                let body = dice.random_ratio(4, 5).then_some(words.as_str());
+                let next = pen.write(&Draft::after(head, body));
+                match body {
+                    Some(_) => heads[at] = next.clone(),
+                    None => drop(heads.swap_remove(at)),
+                }
+                next
+            }
+            None => {
+                let first = pen.write(&Draft::first(&name, &words));
+                heads.push(first.clone());
+                first
+            }
+        };
+        host.front.push(1, &version).await;
+        host.front.next_stored(1).await;
+        versions.push(version);
+        if dice.random_ratio(1, 5) {
+            host.worker.flush().await;
+        }
+    }
+}
+
+async fn stored(host: &Running, space: &Constitution, versions: &[Object]) -> Found {
+    let wanted = Wanted {
+        versions: versions.iter().map(id_of).collect(),
+        ..Wanted::default()
+    };
+    host.store.read(&space.id(), &wanted).await.unwrap()
+}
+
+/// Has a new database know what the bucket lists, as `holdfast restore` does.
+async fn restore(
+    folder: &tempfile::TempDir,
+    kept: &Constitution,
+    deleted: &Constitution,
+    also_held: bool,
+) {
+    let of_deleted = files(folder.path().join("bucket"))
+        .into_iter()
+        .find(|path| path.to_str().unwrap().contains(&deleted.id().to_string()));
+    assert_eq!(of_deleted, None);
+    let bucket = Bucket::new(objects(folder).await, "").unwrap();
+    let listed: Vec<Carried> = bucket.list_carried().try_collect().await.unwrap();
+    let spaces: Vec<ContentId> = listed.iter().map(|it| it.space).collect();
+    assert_eq!(spaces, [kept.id()]);
+    let lost = listed.into_iter().map(|it| LostSpace {
+        space: NewSpace {
+            space: it.space,
+            constitution: it.constitution,
+            read_key: it.read_key,
+        },
+        revision: it.revision,
+        written: 1,
+        by_operator: it.by_operator,
+    });
+    let store = open(folder, "new").await;
+    let taken = store.take_lease(Shard(0), Holder([9; 16]), Duration::from_secs(60));
+    let TakeLease::Taken(lease) = taken.await.unwrap() else {
+        panic!("somebody holds the lease");
+    };
+    let lost: Vec<LostSpace> = lost.collect();
+    let count = store.carry_lost(&lease, &lost, also_held).await;
+    assert_eq!(count.unwrap(), 1);
+    store.release_lease(&lease).await.unwrap();
+    store.close().await;
+}
