@@ -46,7 +46,8 @@ pub struct EngineConfig {
     /// Ids noted of one peer at once: found in sessions, to be asked for, to be sent.
     /// A session that finds more ends early; the rest is found in a later round.
     pub ids_per_peer: usize,
-    /// A peer's hellos answered a minute (08 §17.2). Of more, the newest is answered late.
+    /// Hellos handled per peer and minute; fewer in a space with many collections. Over the limit,
+    /// only the newest is answered, late.
     pub hellos_per_minute: u64,
     /// A peer's sessions served a minute, of `rounds_per_session` each. More wait.
     pub sessions_per_minute: u64,
@@ -117,7 +118,8 @@ pub struct EngineConfig {
     pub rounds_per_session: usize,
     /// A session, or a `want`, that heard nothing for so long is given up.
     pub silence: Millis,
-    /// A hello goes out this long after something was taken in since the last one.
+    /// Delay between a commit and the hello that announces it; longer in a space with many
+    /// collections.
     pub hello_after_intake: Millis,
     /// A hello goes out this long after a peer was skipped, once it has room.
     pub hello_after_skip: Millis,
@@ -190,7 +192,7 @@ impl Default for EngineConfig {
             file_wants_waiting: 16,
             file_bytes_ahead: 16 << 10,
             ids_per_peer: 131_072,
-            hellos_per_minute: 30,
+            hellos_per_minute: 1_200,
             sessions_per_minute: 1_000,
             work_per_minute: 6_000_000,
             micros_per_round: 80,
@@ -219,7 +221,7 @@ impl Default for EngineConfig {
             changes_bytes: 1 << 20,
             rounds_per_session: 64,
             silence: 30_000,
-            hello_after_intake: 30_000,
+            hello_after_intake: 100,
             hello_after_skip: 1_000,
             level_hello_every: 5_000,
             hello_interval: 300_000,

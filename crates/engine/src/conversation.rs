@@ -10,9 +10,7 @@ use minca_record::json::Value;
 use minca_record::version::Refusal;
 use minca_sync::close::Close;
 use minca_sync::envelope::write_who;
-use minca_sync::message::{
-    Hello, Holds, MAX_HELLO_COLLECTIONS, Message, RequestId, Says, arrange, write_hello,
-};
+use minca_sync::message::{Holds, Message, RequestId, Says, arrange};
 
 use crate::Engine;
 use crate::allowance::{Allowances, Payer, WORK};
@@ -81,6 +79,7 @@ impl Engine {
     /// Goes on with a peer: its next messages, what is to be asked, what is to be sent.
     pub(crate) fn pump(&mut self, id: PeerId, now: Millis) {
         while let Some((message, bytes)) = self.next_message(id, now) {
+            self.note_transfer(id, &message, now);
             self.said(id, message, bytes, now);
         }
         if !self.peers.get(&id).is_some_and(|peer| peer.is_open()) {
@@ -332,97 +331,6 @@ impl Engine {
         }
     }
 
-    fn hello_came(&mut self, id: PeerId, hello: Hello, now: Millis) {
-        self.heed_hello(id, hello, now);
-        if let Some(peer) = self.peers.get_mut(&id) {
-            peer.count_names();
-        }
-    }
-
-    /// A peer's hello (05 §6.2).
-    fn heed_hello(&mut self, id: PeerId, hello: Hello, now: Millis) {
-        let initiates = self.initiates(id);
-        let Some(peer) = self.peers.get_mut(&id) else {
-            return;
-        };
-        peer.holds = Some(hello.holds.clone());
-        if !hello.reply {
-            if peer.rates.hellos.free_at() > now {
-                peer.late_hello = Some(hello);
-                self.count(Count::Limited("hellos"));
-                return;
-            }
-            peer.rates.hellos.take(now);
-        }
-        // An older one says nothing that this doesn't.
-        peer.late_hello = None;
-        let differing = self.differing(&hello);
-        let Some(peer) = self.peers.get_mut(&id) else {
-            return;
-        };
-        if differing.is_empty() {
-            peer.to_begin.clear();
-            return;
-        }
-        if initiates {
-            let running = |name: &String| {
-                peer.sessions
-                    .iter()
-                    .any(|session| session.collection == *name)
-            };
-            peer.to_begin = differing
-                .into_iter()
-                .filter(|name| !running(name))
-                .collect();
-        } else if !hello.reply {
-            self.say_hello(id, true, now);
-        }
-    }
-
-    /// Collections both hold whose sums are not both there and equal.
-    fn differing(&self, hello: &Hello) -> Vec<String> {
-        let here = self.taking.holds();
-        let holds = |name: &str| hello.holds.includes(name) && here.includes(name);
-        let theirs = hello.sums.iter().filter(|(name, sum)| {
-            holds(name) && (sum.is_none() || self.collections.fingerprint(name) != **sum)
-        });
-        let unnamed = self
-            .collections
-            .names()
-            .filter(|name| holds(name) && !hello.sums.contains_key(*name));
-        theirs
-            .map(|(name, _)| name.to_string())
-            .chain(unnamed.map(str::to_owned))
-            .collect()
-    }
-
-    /// Whether this host initiates with a peer: its DID sorts first (05 §6.2).
-    fn initiates(&self, id: PeerId) -> bool {
-        self.peers.get(&id).is_some_and(|peer| self.node < peer.did)
-    }
-
-    /// Says what is held, by its sums.
-    pub(crate) fn say_hello(&mut self, id: PeerId, reply: bool, now: Millis) {
-        let holds = self.taking.holds();
-        let sums = self.collections.fingerprints(holds, self.hello_from);
-        let is_cut = sums.len() < self.collections.len();
-        let hello = self.enveloped(|out| write_hello(out, holds, sums, reply));
-        if is_cut {
-            self.hello_from = self.hello_from.wrapping_add(MAX_HELLO_COLLECTIONS / 2);
-        }
-        self.send_enveloped(id, hello);
-        // The other side begins nothing on the reply of one that initiates, so that
-        // what was due is still due.
-        if reply && self.initiates(id) {
-            return;
-        }
-        let next = now + self.config.hello_interval;
-        if let Some(peer) = self.peers.get_mut(&id) {
-            peer.skipped = false;
-            peer.hello_due = next;
-        }
-    }
-
     /// Whether a peer is left out of something it didn't ask for because its
     /// buffer is full; it is told by a hello once it has room.
     pub(crate) fn skip_if_full(&mut self, id: PeerId, now: Millis) -> bool {
@@ -433,7 +341,6 @@ impl Engine {
         if peer.unsent <= self.config.unsent_bytes {
             return false;
         }
-        peer.skipped = true;
         peer.hello_by(due);
         self.count(Count::Limited("unsent"));
         true
@@ -479,22 +386,6 @@ impl Engine {
             }
             return;
         }
-        if peer.rates.hellos.free_at() <= now
-            && let Some(hello) = peer.late_hello.take()
-        {
-            self.hello_came(id, hello, now);
-            self.to_pump.insert(id);
-        }
-        let Some(peer) = self.peers.get_mut(&id) else {
-            return;
-        };
-        if peer.hello_due > now {
-            return;
-        }
-        if peer.unsent > self.config.unsent_bytes {
-            peer.hello_due = now + self.config.hello_after_skip;
-            return;
-        }
-        self.say_hello(id, false, now);
+        self.tick_hellos(id, now);
     }
 }

@@ -169,7 +169,7 @@ impl Engine {
         self.files_named(&landing, now);
         let arrived: Vec<ContentId> = landing.rows().map(|row| row.id).collect();
         if is_new {
-            let due = now + self.config.hello_after_intake;
+            let due = now + self.hello_delay();
             for peer in self.peers.values_mut() {
                 peer.hello_by(due);
             }

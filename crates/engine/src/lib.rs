@@ -35,6 +35,7 @@ mod engine;
 mod event;
 mod files;
 mod gatekeeper;
+mod hello;
 mod intake;
 mod item_sets;
 mod judging;

@@ -11,6 +11,7 @@ use crate::answer::Answering;
 use crate::config::EngineConfig;
 use crate::event::{Millis, PeerMessage, ShownAccount};
 use crate::files::Serving;
+use crate::hello::HelloSchedule;
 use crate::intake::TakeId;
 use crate::noted::Noted;
 use crate::presence::Presence;
@@ -21,7 +22,6 @@ use crate::session::Session;
 #[derive(Debug)]
 pub(crate) struct Rates {
     pub(crate) hellos: Rate,
-    hellos_read: Rate,
     sessions: Rate,
     wants: Rate,
     file_wants: Rate,
@@ -31,10 +31,6 @@ pub(crate) struct Rates {
     rounds_per_session: usize,
 }
 
-/// Hellos read of a peer for each that may be answered. More wait, and its socket with them:
-/// reading one takes longer than saying it.
-const HELLOS_READ: u64 = 4;
-
 /// Sessions of a peer that are known as begun. It is served more all the same, each
 /// further round counting as a session.
 const SESSIONS_KNOWN: usize = 64;
@@ -43,7 +39,6 @@ impl Rates {
     fn new(config: &EngineConfig) -> Rates {
         Rates {
             hellos: Rate::per_minute(config.hellos_per_minute),
-            hellos_read: Rate::per_minute(HELLOS_READ * config.hellos_per_minute),
             sessions: Rate::per_minute(config.sessions_per_minute),
             wants: Rate::per_minute(config.wants_per_minute),
             file_wants: Rate::per_minute(config.file_wants_per_minute),
@@ -59,7 +54,6 @@ impl Rates {
     /// That is used up.
     pub(crate) fn take(&mut self, message: &PeerMessage, now: Millis) -> Result<(), Over> {
         let rate = match message {
-            PeerMessage::Sync(Message::Hello(_)) => &mut self.hellos_read,
             PeerMessage::Sync(Message::Want(_)) => &mut self.wants,
             PeerMessage::Sync(Message::WantFile(_)) => &mut self.file_wants,
             PeerMessage::Sync(Message::Reconcile(reconcile)) => {
@@ -140,10 +134,7 @@ pub(crate) struct Peer {
     pub(crate) offers: Offers,
     /// What it asked for of files.
     pub(crate) serving: Serving,
-    /// When its hello is due, and why the time may only come nearer.
-    pub(crate) hello_due: Millis,
-    /// It was left out of something while its buffer was full.
-    pub(crate) skipped: bool,
+    pub(crate) hellos: HelloSchedule,
 }
 
 /// What is asked of a peer with `want`.
@@ -351,8 +342,7 @@ impl Peer {
             asks: Asks::default(),
             offers: Offers::default(),
             serving: Serving::default(),
-            hello_due: now,
-            skipped: false,
+            hellos: HelloSchedule::new(now),
         }
     }
 
@@ -381,10 +371,5 @@ impl Peer {
     pub(crate) fn ids_noted(&self) -> usize {
         let in_sessions: usize = self.sessions.iter().map(Session::ids_noted).sum();
         in_sessions + self.asks.noted.len() + self.offers.noted.len()
-    }
-
-    /// Brings the time of the next hello nearer.
-    pub(crate) fn hello_by(&mut self, time: Millis) {
-        self.hello_due = self.hello_due.min(time);
     }
 }

@@ -133,18 +133,13 @@ impl Peer {
             .in_flight
             .iter()
             .map(|want| want.asked + config.silence);
-        let late_hello = self
-            .late_hello
-            .as_ref()
-            .map(|_| self.rates.hellos.free_at());
         sessions
             .chain(wants)
             .chain(self.held_until)
             .chain(self.offers.held_until)
             .chain(self.owes_level_hello.then_some(self.level_hello_due))
-            .chain(late_hello)
             .chain(self.serving.due())
-            .chain([self.hello_due])
+            .chain([self.next_hello_wake(config)])
             .min()
     }
 }
@@ -281,7 +276,7 @@ impl Engine {
                 self.count(Count::Limited("session"));
                 self.end_session(id, session, now);
                 // The rest is found in the session that the next hello begins.
-                let due = now + self.config.hello_after_intake;
+                let due = now + self.config.silence;
                 if let Some(peer) = self.peers.get_mut(&id) {
                     peer.hello_by(due);
                 }

@@ -49,12 +49,12 @@ pub struct SyncConfig {
     )]
     pub work_milliseconds_per_address: u32,
 
-    /// A device's hellos answered a minute. Of more, the newest is answered late
+    /// Hellos answered per device and minute. Over the limit, only the newest is answered, late
     #[arg(
         id = "sync.hellos-per-minute",
         long = "sync-hellos-per-minute",
         value_name = "COUNT",
-        default_value_t = 30
+        default_value_t = 1_200
     )]
     pub hellos_per_minute: u32,
 

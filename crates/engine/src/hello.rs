@@ -1,0 +1,212 @@
+//! Receiving, answering and scheduling hellos (05 §6.2).
+//!
+//! A client counts as synced only once it receives matching sums, so every hello is answered and
+//! every commit is announced. During a transfer the sums cannot match, and a hello only makes the
+//! peer reconcile again for versions that are already in flight. Hellos therefore wait for a pause.
+
+use minca_sync::message::{Hello, MAX_HELLO_COLLECTIONS, Message, write_hello};
+
+use crate::Engine;
+use crate::config::EngineConfig;
+use crate::event::{Count, Millis, PeerId, PeerMessage};
+use crate::peer::Peer;
+
+/// Delays and rate limits count a hello once more for every this many collections, which bounds
+/// hello traffic in bytes.
+const COLLECTIONS_PER_WEIGHT: usize = 50;
+
+/// How long a download counts as active after a `want`: a slow round trip.
+const WANT_INTERVAL: Millis = 500;
+
+/// When hellos are to be sent to one peer.
+#[derive(Debug)]
+pub(crate) struct HelloSchedule {
+    /// When the next hello that is not a reply is due.
+    announcement: Millis,
+    /// Since when a reply has been owed.
+    reply: Option<Millis>,
+    /// When the current transfer counts as paused, unless it continues.
+    busy_until: Millis,
+}
+
+impl HelloSchedule {
+    pub(crate) fn new(now: Millis) -> HelloSchedule {
+        HelloSchedule {
+            announcement: now,
+            reply: None,
+            busy_until: 0,
+        }
+    }
+}
+
+impl Peer {
+    /// Schedules a hello for `time`, unless one is due earlier.
+    pub(crate) fn hello_by(&mut self, time: Millis) {
+        self.hellos.announcement = self.hellos.announcement.min(time);
+    }
+
+    /// When a hello is next to be sent, or a throttled one handled.
+    pub(crate) fn next_hello_wake(&self, config: &EngineConfig) -> Millis {
+        let throttled = self
+            .late_hello
+            .as_ref()
+            .map(|_| self.rates.hellos.free_at());
+        let others = throttled.into_iter().chain(self.reply_at(config));
+        others.fold(self.announcement_at(config), Millis::min)
+    }
+
+    fn announcement_at(&self, config: &EngineConfig) -> Millis {
+        self.next_pause(self.hellos.announcement, config.silence)
+    }
+
+    fn reply_at(&self, config: &EngineConfig) -> Option<Millis> {
+        Some(self.next_pause(self.hellos.reply?, config.level_hello_every))
+    }
+
+    /// The first pause in the transfer from `due` on, at most `max_delay` later.
+    fn next_pause(&self, due: Millis, max_delay: Millis) -> Millis {
+        let deadline = due.saturating_add(max_delay);
+        match self.is_quiet() && self.inbox.is_empty() {
+            true => self.hellos.busy_until.clamp(due, deadline),
+            false => deadline,
+        }
+    }
+}
+
+impl Engine {
+    fn hello_weight(&self) -> u64 {
+        1 + (self.collections.len().min(MAX_HELLO_COLLECTIONS) / COLLECTIONS_PER_WEIGHT) as u64
+    }
+
+    /// How long commits are coalesced before a hello announces them.
+    pub(crate) fn hello_delay(&self) -> Millis {
+        self.config.hello_after_intake * self.hello_weight()
+    }
+
+    /// Postpones hellos to a peer whose message is part of a bulk transfer.
+    pub(crate) fn note_transfer(&mut self, id: PeerId, message: &PeerMessage, now: Millis) {
+        let pause = match message {
+            PeerMessage::Sync(Message::Versions(_) | Message::Reconcile(_)) => self.hello_delay(),
+            PeerMessage::Sync(Message::Want(_)) => self.hello_delay().max(WANT_INTERVAL),
+            _ => return,
+        };
+        if let Some(peer) = self.peers.get_mut(&id) {
+            peer.hellos.busy_until = peer.hellos.busy_until.max(now + pause);
+        }
+    }
+
+    /// Handles a peer's hello. Over the rate limit only the newest is kept, to be handled later;
+    /// the peer's other messages do not wait for it.
+    pub(crate) fn hello_came(&mut self, id: PeerId, mut hello: Hello, now: Millis) {
+        let (initiates, weight) = (self.initiates(id), self.hello_weight());
+        let Some(peer) = self.peers.get_mut(&id) else {
+            return;
+        };
+        peer.holds = Some(hello.holds.clone());
+        // The hello that this one replaces may still need its answer.
+        hello.reply &= peer.late_hello.take().is_none_or(|late| late.reply);
+        if initiates || !hello.reply {
+            if peer.rates.hellos.free_at() > now {
+                peer.late_hello = Some(hello);
+                self.count(Count::Limited("hellos"));
+            } else {
+                (0..weight).for_each(|_| peer.rates.hellos.take(now));
+                self.compare_sums(id, &hello, now);
+            }
+        }
+        if let Some(peer) = self.peers.get_mut(&id) {
+            peer.count_names();
+        }
+    }
+
+    /// Answers a hello and, as initiator, queues the collections that differ.
+    fn compare_sums(&mut self, id: PeerId, hello: &Hello, now: Millis) {
+        let (initiates, mut differing) = (self.initiates(id), self.differing(hello));
+        let Some(peer) = self.peers.get_mut(&id) else {
+            return;
+        };
+        if !hello.reply {
+            peer.hellos.reply.get_or_insert(now);
+        }
+        let reply_at = peer.reply_at(&self.config);
+        let replies_now = reply_at.is_some_and(|at| at <= now || differing.is_empty());
+        if initiates {
+            differing.retain(|name| peer.sessions.iter().all(|it| it.collection != *name));
+            peer.to_begin = differing.into_iter().collect();
+        }
+        if replies_now {
+            self.say_hello(id, true, now);
+        }
+    }
+
+    /// Collections both hold whose sums are not both there and equal.
+    fn differing(&self, hello: &Hello) -> Vec<String> {
+        let here = self.taking.holds();
+        let holds = |name: &str| hello.holds.includes(name) && here.includes(name);
+        let theirs = hello.sums.iter().filter(|(name, sum)| {
+            holds(name) && (sum.is_none() || self.collections.fingerprint(name) != **sum)
+        });
+        let unnamed = self
+            .collections
+            .names()
+            .filter(|name| holds(name) && !hello.sums.contains_key(*name));
+        theirs
+            .map(|(name, _)| name.to_string())
+            .chain(unnamed.map(str::to_owned))
+            .collect()
+    }
+
+    /// Whether this host initiates with a peer: its DID sorts first (05 §6.2).
+    pub(crate) fn initiates(&self, id: PeerId) -> bool {
+        self.peers.get(&id).is_some_and(|peer| self.node < peer.did)
+    }
+
+    /// Sends a hello with the committed sums.
+    pub(crate) fn say_hello(&mut self, id: PeerId, reply: bool, now: Millis) {
+        let initiates = self.initiates(id);
+        let Some(peer) = self.peers.get_mut(&id) else {
+            return;
+        };
+        if reply {
+            peer.hellos.reply = None;
+        }
+        // The initiator's reply starts no exchange, so it cannot replace an announcement.
+        if !(reply && initiates) {
+            peer.hellos.announcement = now + self.config.hello_interval;
+        }
+        let holds = self.taking.holds();
+        let sums = self.collections.fingerprints(holds, self.hello_from);
+        let is_cut = sums.len() < self.collections.len();
+        let hello = self.enveloped(|out| write_hello(out, holds, sums, reply));
+        if is_cut {
+            self.hello_from = self.hello_from.wrapping_add(MAX_HELLO_COLLECTIONS / 2);
+        }
+        self.send_enveloped(id, hello);
+    }
+
+    /// Handles a peer's throttled hello, or sends it the hello that is due.
+    pub(crate) fn tick_hellos(&mut self, id: PeerId, now: Millis) {
+        let is_ingesting = self.intake.takes_of(id) > 0;
+        let pause = now + self.hello_delay();
+        let config = &self.config;
+        let peer = self.peers.get_mut(&id);
+        let Some(peer) = peer.filter(|peer| peer.next_hello_wake(config) <= now) else {
+            return;
+        };
+        if is_ingesting {
+            peer.hellos.busy_until = peer.hellos.busy_until.max(pause);
+        }
+        let is_allowed = peer.rates.hellos.free_at() <= now;
+        if let Some(hello) = peer.late_hello.take_if(|_| is_allowed) {
+            self.hello_came(id, hello, now);
+            self.to_pump.insert(id);
+        } else if peer.reply_at(config).is_some_and(|at| at <= now) {
+            self.say_hello(id, true, now);
+        } else if peer.announcement_at(config) <= now {
+            match peer.unsent > config.unsent_bytes {
+                true => peer.hellos.announcement = now + config.hello_after_skip,
+                false => self.say_hello(id, false, now),
+            }
+        }
+    }
+}
