@@ -1,7 +1,7 @@
 //! Answering a peer (05 §6.4): `reconcile` and `want`.
 //!
-//! Each is always answered, late if need be; the peer's next message waits
-//! meanwhile.
+//! The peer's next message waits for the answer. `confirmation` describes the only requests that
+//! are left open.
 
 use minca_record::version::join;
 use minca_sync::message::{
@@ -13,6 +13,9 @@ use crate::Engine;
 use crate::engine::ReadFor;
 use crate::event::{Count, JobId, Millis, PeerId, StoreFailure};
 use crate::rows::StoredVersion;
+
+/// The first Negentropy message of a peer with no items: an empty id list up to infinity (05 §3.4).
+const NO_ITEMS: [u8; 5] = [0x61, 0, 0, 2, 0];
 
 /// A `reconcile` that is being answered.
 #[derive(Debug)]
@@ -51,12 +54,17 @@ impl Engine {
         }
         let message = reconcile.message.unwrap_or_default();
         let bytes = message.len();
+        let may_have_writes = message != NO_ITEMS;
         let Ok(responder) = Responder::new(message, FrameLimit::SYNC) else {
             self.compared(id, bytes);
             self.count(Count::Limited("reconcile-malformed"));
             self.send(id, |out| write_unreadable(out, reconcile.id));
             return;
         };
+        if may_have_writes && self.taking.may_discard(&collection) {
+            self.compared(id, bytes);
+            return self.reverse_session(id, reconcile.id, collection);
+        }
         let answering = Answering {
             id: reconcile.id,
             collection,
@@ -116,8 +124,10 @@ impl Engine {
             ReadFor::Want { peer, want } => {
                 let bytes: Vec<Vec<u8>> = versions.iter().map(wire_form).collect();
                 self.served(peer, bytes.len(), bytes.iter().map(Vec::len).sum());
+                let collection = versions.first().map(|it| it.collection.as_str());
+                let request = (!self.defer_want(peer, want.id, collection)).then_some(want.id);
                 self.send(peer, |out| {
-                    write_versions(out, Some(want.id), bytes.iter().map(Vec::as_slice))
+                    write_versions(out, request, bytes.iter().map(Vec::as_slice))
                 });
                 self.set_answering(peer, false);
             }

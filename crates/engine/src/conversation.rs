@@ -90,6 +90,7 @@ impl Engine {
         self.begin_sessions(id, now);
         self.ask_more(id, now);
         self.offer_more(id, now);
+        self.complete_requests(id);
         self.say_if_level(id, now);
     }
 

@@ -30,6 +30,7 @@ mod candidates;
 mod charging;
 mod collections;
 mod config;
+mod confirmation;
 mod conversation;
 mod engine;
 mod event;

@@ -99,6 +99,7 @@ impl Peer {
                 .map_or(0, |answering| answering.memory())
             + unhandled * READ
             + self.serving.bytes()
+            + self.unconfirmed.bytes()
     }
 
     /// Counts what names take that its hello left here. There may be thousands, too many to be

@@ -9,6 +9,7 @@ use minca_sync::message::{Hello, Holds, Message, RequestId};
 
 use crate::answer::Answering;
 use crate::config::EngineConfig;
+use crate::confirmation::Unconfirmed;
 use crate::event::{Millis, PeerMessage, ShownAccount};
 use crate::files::Serving;
 use crate::hello::HelloSchedule;
@@ -135,6 +136,7 @@ pub(crate) struct Peer {
     /// What it asked for of files.
     pub(crate) serving: Serving,
     pub(crate) hellos: HelloSchedule,
+    pub(crate) unconfirmed: Unconfirmed,
 }
 
 /// What is asked of a peer with `want`.
@@ -343,6 +345,7 @@ impl Peer {
             offers: Offers::default(),
             serving: Serving::default(),
             hellos: HelloSchedule::new(now),
+            unconfirmed: Unconfirmed::default(),
         }
     }
 

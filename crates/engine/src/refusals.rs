@@ -41,11 +41,6 @@ impl Refusals {
         oldest.is_some_and(|oldest| self.known.remove(&oldest))
     }
 
-    pub(crate) fn clear(&mut self) {
-        self.order.clear();
-        self.known.clear();
-    }
-
     pub(crate) fn len(&self) -> usize {
         self.order.len()
     }

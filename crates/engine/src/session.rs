@@ -301,6 +301,9 @@ impl Engine {
         if is_on_its_way || !self.taking.asks_for(&session.collection) {
             need.clear();
         }
+        if self.taking.may_discard(&session.collection) {
+            need.retain(|id| !peer.unconfirmed.includes(id));
+        }
         if !is_system(&session.collection) {
             need.reverse();
         }
@@ -314,7 +317,8 @@ impl Engine {
         }
         let lacking = session.have.into_iter().rev();
         peer.offers.add(lacking, &session.collection);
-        if !peer.owes_level_hello {
+        // After a reversed session, a hello with differing sums would restart the peer's, forever.
+        if self.node < peer.did && !peer.owes_level_hello {
             peer.owes_level_hello = true;
             peer.level_hello_due = now + self.config.level_hello_every;
         }

@@ -8,9 +8,11 @@
 use std::collections::BTreeSet;
 
 use minca_record::json::{Object, Value};
+use minca_record::required::is_access_collection;
 use minca_sync::message::{Holds, is_system};
 
 use crate::Engine;
+use crate::confirmation::Unconfirmed;
 use crate::engine::ReadFor;
 use crate::event::{Count, JobId, Millis, PeerId, StoreFailure};
 use crate::intake::{claimed_id_of, is_a_change};
@@ -68,6 +70,14 @@ impl Taking {
         self.holds.includes(collection)
     }
 
+    /// Whether a quota may discard versions of a collection that peers are told is held.
+    pub(crate) fn may_discard(&self, collection: &str) -> bool {
+        match is_system(collection) {
+            true => self.is_full() && !is_access_collection(&collection.into()),
+            false => self.terms.takes == Takes::Frozen,
+        }
+    }
+
     /// Why no file is fetched, by the name of the limit.
     pub(crate) fn fetches_no_files(&self) -> Option<&'static str> {
         match self.terms.takes {
@@ -85,8 +95,7 @@ impl Taking {
 
     /// Why a version isn't taken in, by the name of the limit.
     fn passes_over(&self, version: &Object) -> Option<&'static str> {
-        let collection = version.get("collection").and_then(Value::as_str);
-        let is_system = is_system(collection.unwrap_or_default());
+        let is_system = is_system(collection_of(version));
         match self.terms.takes {
             Takes::System { .. } if !is_system => Some(NOT_HELD),
             Takes::System { .. } if self.is_full() && !is_a_change(version) => Some(NO_ROOM),
@@ -136,6 +145,11 @@ impl Taking {
     }
 }
 
+fn collection_of(version: &Object) -> &str {
+    let collection = version.get("collection").and_then(Value::as_str);
+    collection.unwrap_or_default()
+}
+
 fn has_body(version: &Object) -> bool {
     let is_delete = version.get("deleted").and_then(Value::as_bool) == Some(true);
     !is_delete && version.get("body").is_some()
@@ -147,21 +161,23 @@ impl Engine {
         if id == PeerId::BUCKET {
             return versions;
         }
-        let did = self.peers.get(&id).map(|peer| peer.did);
+        let mut unconfirmed = self.peers.get_mut(&id).map(|peer| &mut peer.unconfirmed);
         let taking = &self.taking;
-        let (mut passed_over, mut refused) = (Vec::new(), Vec::new());
+        let mut passed_over = Vec::new();
         versions.retain(|version| {
             let limit = taking.passes_over(version);
             passed_over.extend(limit);
-            // It isn't asked for again until there is room, with which a frozen space opens anew.
-            if limit.is_some_and(|limit| limit != NOT_HELD) {
-                refused.extend(did.zip(claimed_id_of(version)));
+            let collection = collection_of(version);
+            if taking.may_discard(collection)
+                && let (Some(unconfirmed), Some(id)) = (&mut unconfirmed, claimed_id_of(version))
+            {
+                match limit {
+                    Some(_) => unconfirmed.discard(id, collection),
+                    None => unconfirmed.accept(&id),
+                }
             }
             limit.is_none()
         });
-        for (did, id) in refused {
-            self.remember_refused(did, id);
-        }
         for limit in passed_over {
             self.count(Count::Limited(limit));
         }
@@ -190,9 +206,9 @@ impl Engine {
             return;
         }
         // There is room again: what was passed over is found in the next round.
-        self.refusals.clear();
         let due = now + self.config.hello_after_skip;
         for peer in self.peers.values_mut() {
+            peer.unconfirmed = Unconfirmed::default();
             peer.hello_by(due);
         }
     }
