@@ -405,7 +405,7 @@ fn what_means_nothing_does_not_pile_up_while_a_peer_takes_nothing() {
 }
 
 #[test]
-fn a_hello_goes_out_half_a_minute_after_something_came_in_and_every_five_minutes() {
+fn a_hello_is_sent_100_ms_after_a_commit_and_every_five_minutes() {
     let (mut host, mut pen) = host_and_pen(EngineConfig::default());
     host.join(2, key(2).did());
     host.take_sent(2);
@@ -425,11 +425,11 @@ fn a_hello_goes_out_half_a_minute_after_something_came_in_and_every_five_minutes
     host.hear_versions(1, &[pen.write(&Draft::first("a", "one"))]);
     while host.step() {}
     host.take_sent(2);
-    host.now += 20_000;
+    host.now += 60;
     host.hear_versions(1, &[pen.write(&Draft::first("b", "one"))]);
     while host.step() {}
     host.take_sent(2);
-    assert_eq!(hello_after(&mut host), 10_000, "counted from the first");
+    assert_eq!(hello_after(&mut host), 40, "counted from the first");
     assert_eq!(hello_after(&mut host), 300_000);
     assert!(host.now > began);
 }
@@ -458,7 +458,10 @@ fn a_reply_after_a_session_takes_no_hello_away_that_is_due() {
         said.extend(now);
     }
     let replies = hellos(&said);
-    assert!(replies.len() == 1 && replies[0].reply, "{said:?}");
+    assert!(
+        replies.len() == 2 && replies.iter().all(|it| it.reply),
+        "{said:?}"
+    );
     host.now += 20_000;
     host.event(Event::Tick);
     let said = host.take_sent(2);
@@ -486,36 +489,6 @@ fn no_wake_is_in_the_past_once_a_tick_is_handled() {
         host.event(Event::Tick);
         assert!(host.engine.next_wake().is_none_or(|wake| wake > host.now));
     }
-}
-
-#[test]
-fn of_hellos_over_the_limit_the_newest_is_answered_when_it_is_under_again() {
-    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
-    host.hear_versions(1, &[pen.write(&Draft::first("a", "one"))]);
-    host.settle();
-    host.join(2, did_after(key(900).did(), false));
-    host.take_sent(2);
-    let answers = |host: &mut Host| hellos(&host.take_sent(2)).len();
-    // A reply counts for nothing.
-    for _ in 0..50 {
-        host.hear_sync(2, hello(&[], true));
-    }
-    for _ in 0..30 {
-        host.hear_sync(2, hello(&[], false));
-    }
-    assert_eq!((answers(&mut host), host.limited("hellos")), (30, 0));
-    for _ in 0..5 {
-        host.hear_sync(2, hello(&[("app.x", None)], false));
-    }
-    assert_eq!((answers(&mut host), host.limited("hellos")), (0, 5));
-    let wake = host.engine.next_wake().expect("a time");
-    assert_eq!(wake, host.now + 2_000);
-    host.now = wake;
-    host.event(Event::Tick);
-    assert_eq!(answers(&mut host), 1, "one for all that were over it");
-    host.now += 10_000;
-    host.event(Event::Tick);
-    assert_eq!(answers(&mut host), 0);
 }
 
 #[test]

@@ -172,7 +172,7 @@ fn nothing_else_is_compared_until_the_systems_collections_are_level() {
     host.join(2, did_after(host.node, true));
     host.take_sent(2);
     let differing = [("app.note", DIFFERS), ("sys.role", DIFFERS)];
-    host.hear_sync(2, hello(&differing, false));
+    host.hear_sync(2, hello(&differing, true));
     assert_eq!(compared(&host), ["sys.role".into()]);
     let Some(PeerMessage::Sync(Message::Reconcile(reconcile))) = host.take_next(2) else {
         panic!("no reconcile");

@@ -5,7 +5,7 @@ use crate::support::host_and_pen;
 use engine::{EngineConfig, Event, PeerId, PeerMessage};
 use minca_record::files::FileId;
 use minca_record::json::{Object, Value};
-use minca_sync::message::{Asked, Hello, Holds, Message, Reconcile, RequestId, WantFile};
+use minca_sync::message::{Asked, Message, Reconcile, RequestId, WantFile};
 use minca_sync::negentropy::{SortedItems, initiate};
 use testkit::pen::{Draft, key, note};
 
@@ -152,26 +152,4 @@ fn live_messages_are_dropped_and_the_socket_stays() {
     host.hear_versions(1, &[pen.write(&Draft::first("a", "one"))]);
     host.settle();
     assert_eq!(host.acknowledged(1).len(), 1);
-}
-
-#[test]
-fn hellos_far_over_the_limit_are_not_read() {
-    let (mut host, _) = host_and_pen(EngineConfig::default());
-    let say = |host: &mut Host| {
-        let hello = Hello {
-            holds: Holds::All,
-            sums: [].into(),
-            reply: false,
-        };
-        host.hear_sync(1, Message::Hello(hello));
-        host.handled
-    };
-    let each = say(&mut host);
-    for _ in 1..130 {
-        say(&mut host);
-    }
-    assert_eq!(host.handled, 120 * each);
-    host.now += 4_000;
-    host.event(Event::Tick);
-    assert_eq!(host.handled, 128 * each, "two a second");
 }

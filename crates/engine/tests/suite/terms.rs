@@ -282,9 +282,7 @@ fn a_frozen_space_is_served_and_takes_in_its_own_collections_and_deletes_alone()
         assert!(!frozen.rows.versions.contains_key(&id_of(&later)));
         assert!(frozen.rows.versions.contains_key(&id_of(&deleted)));
         assert_eq!(frozen.rows.versions[&id_of(&common[0])].body, None);
-        // Where it initiates it asks once for what it doesn't take.
-        let times = if is_initiator { 1 } else { 3 };
-        assert_eq!(frozen.limited("frozen"), times);
+        assert_eq!(frozen.limited("frozen"), 3, "fetched once per connection");
 
         // Thawed, it gets what it lacks.
         frozen.restart(node, EngineConfig::default());

@@ -1,5 +1,6 @@
 //! What the engine's tests share.
 
+pub mod client;
 pub mod files;
 pub mod host;
 pub mod responder;

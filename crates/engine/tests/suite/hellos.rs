@@ -1,0 +1,122 @@
+//! When the host sends hellos, and how many.
+
+use engine::{EngineConfig, Event, Millis, PeerMessage};
+use minca_record::json::Object;
+use minca_sync::message::{Message, RequestId, Want};
+use testkit::pen::{Draft, id_of};
+
+use crate::support::client::Client;
+use crate::support::host::{Host, read};
+use crate::support::host_and_pen;
+use crate::support::responder::{did_after, hello};
+
+/// The `reply` flag of each hello sent to peer 2 since the last call.
+fn hellos(host: &mut Host) -> Vec<bool> {
+    let flags = host.take_sent(2).into_iter().filter_map(|it| match it {
+        PeerMessage::Sync(Message::Hello(hello)) => Some(hello.reply),
+        _ => None,
+    });
+    flags.collect()
+}
+
+fn advance(host: &mut Host, duration: Millis) {
+    while host.step() {}
+    let end = host.now + duration;
+    while let Some(wake) = host.engine.next_wake().filter(|wake| *wake <= end) {
+        host.now = host.now.max(wake);
+        host.event(Event::Tick);
+    }
+    host.now = end;
+}
+
+#[test]
+fn every_hello_except_a_reply_is_answered() {
+    for host_initiates in [true, false] {
+        let (mut host, _) = host_and_pen(EngineConfig::default());
+        host.join(2, did_after(host.node, host_initiates));
+        assert_eq!(hellos(&mut host), [false]);
+        // Ten a second for three minutes.
+        for _ in 0..1_800 {
+            host.hear_sync(2, hello(&[], false));
+            host.hear_sync(2, hello(&[], true));
+            assert_eq!(hellos(&mut host), [true]);
+            advance(&mut host, 100);
+        }
+        host.hear_sync(2, hello(&[("app.note", None)], false));
+        assert_eq!(hellos(&mut host), [true]);
+    }
+}
+
+#[test]
+fn a_writer_counts_as_synced_soon_after_a_live_write() {
+    for initiates in [true, false] {
+        let (mut host, mut pen) = host_and_pen(EngineConfig::default());
+        let mut client = Client::connect(&mut host, 2, initiates);
+        client.run(&mut host, 1_000);
+        client.write(&pen.write(&Draft::first("a", "one")));
+        client.run(&mut host, 150);
+        assert!(client.is_synced);
+    }
+}
+
+#[test]
+fn throttled_hellos_get_one_late_answer_and_block_nothing() {
+    let (mut host, mut pen) = host_and_pen(EngineConfig {
+        hellos_per_minute: 30,
+        ..EngineConfig::default()
+    });
+    host.join(2, did_after(host.node, false));
+    host.take_sent(2);
+    for _ in 0..500 {
+        host.hear_sync(2, hello(&[], false));
+    }
+    assert_eq!((hellos(&mut host).len(), host.limited("hellos")), (30, 470));
+    // A reply does not cancel the answer that is owed.
+    host.hear_sync(2, hello(&[], true));
+    let version = pen.write(&Draft::first("a", "one"));
+    host.push(2, &version);
+    while host.step() {}
+    assert_eq!(host.acknowledged(2), [id_of(&version)]);
+    advance(&mut host, 10_000);
+    assert_eq!(hellos(&mut host), [false, true]);
+}
+
+#[test]
+fn differing_hellos_during_a_download_share_an_answer() {
+    let (mut host, _) = host_and_pen(EngineConfig::default());
+    host.join(2, did_after(host.node, false));
+    host.take_sent(2);
+    for id in (0..70).map(RequestId::from) {
+        host.hear_sync(2, Message::Want(Want { id, ids: vec![] }));
+        host.hear_sync(2, hello(&[("app.note", None)], false));
+        advance(&mut host, 100);
+    }
+    assert_eq!(hellos(&mut host), [true], "after five seconds");
+    advance(&mut host, 500);
+    assert_eq!(hellos(&mut host), [true], "after the download");
+}
+
+#[test]
+fn hellos_are_a_small_part_of_an_upload_to_thousands_of_collections() {
+    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
+    let names = (0..3_000).map(|n| format!("app.c{n}"));
+    let versions: Vec<Object> = names
+        .map(|name| {
+            pen.write(&Draft {
+                collection: &name,
+                ..Draft::first(&name, "x")
+            })
+        })
+        .collect();
+    for batch in versions.chunks(30) {
+        host.hear_versions(1, batch);
+        advance(&mut host, 200);
+    }
+    advance(&mut host, 3_000);
+    assert_eq!(host.rows.versions.len(), versions.len());
+    let is_hello = |it: &&Vec<u8>| matches!(read(it), PeerMessage::Sync(Message::Hello(_)));
+    let sent = host.sent.iter().map(|(_, message)| message);
+    assert!(sent.clone().next_back().is_some_and(|last| is_hello(&last)));
+    let bytes: usize = sent.filter(is_hello).map(Vec::len).sum();
+    assert!(bytes as u64 * 10 < host.rows.bytes(), "{bytes} bytes");
+}
