@@ -506,10 +506,10 @@ async fn who_makes_work_in_many_spaces_has_no_more_for_that() {
         (7, 2, &second, &mut other_pen, 10),
     ];
     for (address, connection, space, pen, most) in peers {
-        let version = note(pen, "a");
-        host.front.join(9, space.id(), key(1).did()).await;
-        host.front.push(9, &version).await;
-        host.front.next_stored(9).await;
+        let (version, writer) = (note(pen, "a"), connection + 20);
+        host.front.join(writer, space.id(), key(1).did()).await;
+        host.front.push(writer, &version).await;
+        host.front.next_stored(writer).await;
         let id = id_of(&version);
         for (address, connection, most) in [(address, connection, most), (8, connection + 10, 10)] {
             let peer = key(20 + connection).did();
@@ -520,7 +520,7 @@ async fn who_makes_work_in_many_spaces_has_no_more_for_that() {
             front.next(connection).await;
             served_at_once.push(served(front, connection, id, most).await);
         }
-        host.front.gone(9).await;
+        host.front.gone(writer).await;
     }
     let [in_first, other, in_second, ..] = served_at_once[..] else {
         panic!("{served_at_once:?}");
