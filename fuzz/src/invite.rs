@@ -53,7 +53,7 @@ fn check(invite: Invite) {
     assert_eq!(Invite::parse(&invite.encode()), Ok(invite.clone()));
     let secret = invite.secret().copied();
     let space = invite.space_id().to_owned();
-    let Ok(invitation) = check_invitation(invite) else {
+    let Ok(invitation) = check_invitation(invite, 1 << 31) else {
         return;
     };
     assert_eq!(invitation.space.id().to_string(), space);

@@ -26,7 +26,7 @@ pub fn run(data: &[u8]) {
     constitution(&value);
     note(&value);
     definition(&value);
-    if let Ok(loose) = Loose::check(value.clone()) {
+    if let Ok(loose) = Loose::check(value.clone(), 1 << 31) {
         let _ = (loose.root(), loose.body(), loose.created_at());
     }
     let _ = (
@@ -64,7 +64,7 @@ fn note(value: &Value) {
     let issuer = unverified.issuer();
     if let Ok(note) = unverified.verify(&issuer) {
         assert_eq!((note.root(), note.audience()), (issuer, issuer));
-        assert!(!note.in_time(0) || !note.in_time(u64::MAX) || note.in_time(1 << 40));
+        assert!(!note.in_time(u64::MAX));
         let _ = lets_read(&note, "a space");
     }
     let payload = Object::from([("note", value.clone())]).into();
@@ -104,7 +104,7 @@ fn by_a_definition(definition: &Value, version: &Value) {
     );
     assert!(found.len() <= MAX_TAGS);
     if let Some(parts) = &definition.rules.one_per {
-        let key = OnePerKey::public();
+        let key = OnePerKey::of_public_space(SPACE);
         let key = derived_key(&key, &definition.name, parts, "did:key:z", version, &links);
         assert!(key.is_none_or(|key| is_record_key(&key)));
     }

@@ -49,7 +49,7 @@ pub fn run(data: &[u8]) {
     );
     times(text);
     let _ = (Topic::parse(text), is_definable(text), is_record_key(text));
-    assert!(owner_part(text).is_none_or(|owner| owner.len() == 40));
+    assert!(owner_part(text).is_none_or(|owner| owner.len() == 26));
     assert_eq!(hash::hex40(text).len(), 40);
     let id = ContentId::of(data);
     let _ = (store_key::current(text), store_key::item(text, 1, id));

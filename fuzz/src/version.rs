@@ -108,7 +108,7 @@ fn check_signed(version: Version) {
             assert_eq!(check_id(&checked.version), Ok(()));
             assert_eq!(check_place(&checked.version, *SPACE), Ok(()));
         }
-        Err(Refusal::Note(_) | Refusal::NoteScope) => assert!(has_note),
+        Err(Refusal::Note(_) | Refusal::NoteTime | Refusal::NoteScope) => assert!(has_note),
         // What was put in may make it too large, or name another version it already named.
         Err(Refusal::Shape(_) | Refusal::RetainedStub | Refusal::KeyOwner) => {}
         Err(other) => panic!("{other}"),

@@ -166,7 +166,7 @@ impl Vetter {
         };
         check_scope(version, &note, space.id)?;
         if is_carry_space {
-            check_scope_in_own_space(version, &note, space.id)?;
+            check_scope_in_own_space(version, &note)?;
         }
         Ok(note.root())
     }

@@ -122,7 +122,7 @@ pub fn attach(body: &[u8], known: Known<'_>) -> Result<Attached, AttachRefusal> 
         }
         _ => return Err(AttachRefusal::NotPaid),
     };
-    let carry_space = read_invite(invite, &account, known.policy.carry_spaces)?;
+    let carry_space = read_invite(invite, &account, known.policy.carry_spaces, known.now)?;
     let carry = Carry {
         account,
         space: carry_space.constitution.id(),
@@ -143,7 +143,8 @@ pub fn attach(body: &[u8], known: Known<'_>) -> Result<Attached, AttachRefusal> 
 /// # Errors
 /// [`NoCarryInvite`], where the host asks for more than when it was attached.
 pub fn open_carry(carry: &Carry, rules: CarrySpaceRules) -> Result<InvitedSpace, NoCarryInvite> {
-    read_invite(&carry.invite, &carry.account, rules)
+    // The date was checked on attach; a clock set back since must not invalidate the invite.
+    read_invite(&carry.invite, &carry.account, rules, u64::MAX)
 }
 
 /// Step 2.
@@ -160,8 +161,9 @@ fn read_invite(
     invite: &str,
     account: &Did,
     rules: CarrySpaceRules,
+    now_seconds: u64,
 ) -> Result<InvitedSpace, NoCarryInvite> {
-    let invitation = check_invitation(Invite::parse(invite)?)?;
+    let invitation = check_invitation(Invite::parse(invite)?, now_seconds)?;
     if invitation.is_to_a_role() {
         return Err(NoCarryInvite::Role);
     }

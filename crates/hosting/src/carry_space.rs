@@ -168,11 +168,11 @@ impl fmt::Debug for CarrySpace {
 /// A host refuses others there when they come. It knows of no other space that it is an account's own.
 pub fn may_write_in_carry_space(checked: &Checked) -> bool {
     let version = &checked.version;
-    let (Some(proof), Some(space)) = (version.proof(), version.space()) else {
+    let Some(proof) = version.proof() else {
         return true;
     };
     let note = Note::check(proof, &checked.author);
-    note.is_ok_and(|note| check_scope_in_own_space(version, &note, space).is_ok())
+    note.is_ok_and(|note| check_scope_in_own_space(version, &note).is_ok())
 }
 
 /// The body at [`CARRY_CLOSED`].

@@ -322,7 +322,7 @@ fn is_change(version: &Version) -> bool {
 /// verified again.
 pub fn root_of(version: &Version) -> Option<Did> {
     match version.proof() {
-        None => Did::parse(version.author().as_str()?).ok(),
+        None => Did::parse_author(version.author().as_str()?).ok(),
         Some(proof) => Some(UnverifiedNote::read(proof).ok()?.issuer()),
     }
 }

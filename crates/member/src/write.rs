@@ -168,17 +168,17 @@ mod tests {
     }
 
     #[test]
-    fn the_example_of_part_02_comes_out_byte_for_byte() {
+    fn the_first_version_of_the_vectors_comes_out_byte_for_byte() {
         let account = Account::from_seed(std::array::from_fn(|place| place as u8 + 1));
         let signed = draft(&account).sign(account.root_key());
         let text = |name| signed.get(name).and_then(Value::as_str).unwrap();
         assert_eq!(
             text("id"),
-            "b5kffn5gz7liyc4d5oyrsdxdnfvn3rxcwpmglsqucm72rvhosiima"
+            "b4qb2gigv5spttzofaxr4iacxnmxhlnzore62ixv4ggmwkmq5uzja"
         );
         assert_eq!(
             text("signature"),
-            "B--kCC-x-pjckDSw7OJjfaKcbUAEUsbQlknuJTsjPHsX-d4N_Neih-xbdgMKWBFfiPGNH3bmCTd-9t1jqzlgKw"
+            "ushOw9_q3_ETJ_LpKraOmw8QKL0KPiS2IgBfSQJq_4lBLJUT8U_Y75spmoD6VMs67sOMxZUdB7t7cf5e9tsUPw"
         );
     }
 
@@ -229,6 +229,6 @@ mod tests {
             owner_part(&key),
             owner_part(&owned_key(&did.to_string(), "x"))
         );
-        assert_eq!(key.len(), 40 + 1 + 26);
+        assert_eq!(key.len(), 26 + 1 + 26);
     }
 }

@@ -6,7 +6,7 @@ use minca_record::constitution::{MAX_GRANTS, are_nests, is_role_name, is_title};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
-use minca_record::note::GREATEST_NONCE;
+use minca_record::note::{GREATEST_NONCE, is_meta};
 use minca_record::policy::Policy;
 
 use crate::event::{Grant, RoleDefinition};
@@ -68,9 +68,7 @@ impl Delegation {
             && says("aud", &self.audience)
             && says("sub", &self.subject)
             && payload.get("nonce")?.as_str().is_some_and(is_nonce)
-            && payload
-                .get("meta")
-                .is_none_or(|meta| meta.as_object().is_some());
+            && payload.get("meta").is_none_or(is_meta);
         if !is_expected {
             return None;
         }

@@ -2,14 +2,13 @@
 
 use crate::json::Text;
 
-/// The longest a command path may be, in Unicode code points.
-pub const GREATEST_COMMAND_LENGTH: usize = 200;
+/// The longest a command path may be, in characters.
+pub const GREATEST_COMMAND_LENGTH: usize = 256;
 
-/// Whether `text` is a command path: `/`, or segments each written after a `/`, none of them
-/// empty and none with an upper-case ASCII letter, a space or a control character.
+/// Whether `text` is a command path: `^/$|^(/[a-z0-9._-]+)+$`.
 pub fn is_command(text: &Text) -> bool {
     let bytes = text.as_wtf8();
-    if text.code_points() > GREATEST_COMMAND_LENGTH {
+    if bytes.len() > GREATEST_COMMAND_LENGTH {
         return false;
     }
     if bytes == b"/" {
@@ -22,7 +21,7 @@ pub fn is_command(text: &Text) -> bool {
 }
 
 fn is_segment(segment: &[u8]) -> bool {
-    let allowed = |byte: &u8| !matches!(byte, 0..=0x20 | 0x7F | b'A'..=b'Z');
+    let allowed = |byte: &u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-');
     !segment.is_empty() && segment.iter().all(allowed)
 }
 

@@ -1,18 +1,20 @@
-//! `did:key` of a P-256 key, in one spelling per key (01 §4).
+//! `did:key` of a P-256 key (01 §4).
 
 use std::collections::HashMap;
 use std::fmt;
 use std::str::FromStr;
 
+use p256::elliptic_curve::sec1::ToSec1Point;
 use thiserror::Error;
 
 use crate::signature::PublicKey;
 
-/// Characters of a P-256 DID.
+/// Characters of a P-256 DID with a compressed point.
 pub const DID_LENGTH: usize = 57;
 
 const START: &str = "did:key:z";
 const BASE58_LENGTH: usize = DID_LENGTH - START.len();
+const UNCOMPRESSED_BASE58_LENGTH: usize = 92;
 /// The varint of multicodec `p256-pub`, 0x1200.
 const P256_PUB: [u8; 2] = [0x80, 0x24];
 
@@ -33,13 +35,17 @@ pub enum DidError {
     Point,
 }
 
-/// A P-256 key by its DID: a compressed point that was checked to be on the curve. Ordered as the
-/// strings are. One key has one `Did`, and one string.
+/// The DID of a P-256 key whose point is known to be on the curve.
+///
+/// Only a version's `author` may hold an uncompressed point. Peers compare DIDs as strings, so
+/// that form is a different identity from the compressed one. Compressed DIDs sort as their
+/// strings do.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Did {
     // base58btc's alphabet ascends and all DIDs are equally long, so the order of the points'
     // bytes is that of the strings.
     point: [u8; 33],
+    is_compressed: bool,
 }
 
 impl Did {
@@ -49,6 +55,19 @@ impl Did {
     /// [`PublicKey::parse`], which does both at once.
     pub fn parse(text: &str) -> Result<Did, DidError> {
         Ok(PublicKey::parse(text)?.did())
+    }
+
+    /// Parses a version's author or root, which may hold an uncompressed point (01 §4).
+    ///
+    /// # Errors
+    /// As [`Did::parse`], if it has neither form.
+    pub fn parse_author(text: &str) -> Result<Did, DidError> {
+        Ok(PublicKey::parse_author(text)?.did())
+    }
+
+    /// Whether the DID's string holds the compressed point, as all but some authors' do.
+    pub fn is_compressed(&self) -> bool {
+        self.is_compressed
     }
 
     /// The key's compressed point (SEC 1, 33 bytes).
@@ -85,12 +104,32 @@ impl Did {
         if !matches!(point, [0x02 | 0x03, ..]) {
             return Err(DidError::Point);
         }
-        Ok(Did { point })
+        Ok(Did {
+            point,
+            is_compressed: true,
+        })
+    }
+
+    /// Parses the uncompressed form and checks that the point is on the curve.
+    pub(crate) fn parse_uncompressed(text: &str) -> Option<Did> {
+        let base58 = text.strip_prefix(START)?;
+        if base58.len() != UNCOMPRESSED_BASE58_LENGTH {
+            return None;
+        }
+        let bytes = bs58::decode(base58).into_vec().ok()?;
+        let key = p256::PublicKey::from_sec1_bytes(bytes.strip_prefix(&P256_PUB)?).ok()?;
+        Some(Did {
+            point: key.to_sec1_point(true).as_bytes().try_into().ok()?,
+            is_compressed: false,
+        })
     }
 
     /// Names a point the caller knows to be on the curve.
     pub(crate) fn of_checked_point(point: [u8; 33]) -> Did {
-        Did { point }
+        Did {
+            point,
+            is_compressed: true,
+        }
     }
 }
 
@@ -99,15 +138,15 @@ impl Did {
 pub struct Dids(HashMap<Box<str>, Did>);
 
 impl Dids {
-    /// The DID in its one spelling.
+    /// Parses a version's author or root.
     ///
     /// # Errors
-    /// As [`Did::parse`].
+    /// As [`Did::parse_author`].
     pub fn parse(&mut self, text: &str) -> Result<Did, DidError> {
         if let Some(known) = self.0.get(text) {
             return Ok(*known);
         }
-        let did = Did::parse(text)?;
+        let did = Did::parse_author(text)?;
         self.0.insert(text.into(), did);
         Ok(did)
     }
@@ -115,6 +154,11 @@ impl Dids {
 
 impl fmt::Display for Did {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.is_compressed {
+            let key = p256::PublicKey::from_sec1_bytes(&self.point).map_err(|_| fmt::Error)?;
+            let bytes = [&P256_PUB, key.to_sec1_point(false).as_bytes()].concat();
+            return write!(f, "{START}{}", bs58::encode(bytes).into_string());
+        }
         let mut bytes = [0; 35];
         bytes[..2].copy_from_slice(&P256_PUB);
         bytes[2..].copy_from_slice(&self.point);

@@ -82,10 +82,14 @@ pub fn open_bare(key: &[u8; 32], sealed: &[u8]) -> Result<Vec<u8>, OpenError> {
     open_gcm(key, *nonce, &[], sealed)
 }
 
-/// What an envelope or a box is bound to: `0x01 ‖ label ‖ 0x00 ‖ canonical(bound)`.
+/// An envelope's additional data: `0x01 ‖ context` (01 §9.1).
 pub fn additional_data(label: &str, bound: &Object) -> Vec<u8> {
-    let mut data = vec![VERSION];
-    data.extend_from_slice(label.as_bytes());
+    [&[VERSION], context(label, bound).as_slice()].concat()
+}
+
+/// `label ‖ 0x00 ‖ canonical(bound)` (01 §9), which is also HPKE's `info`.
+pub fn context(label: &str, bound: &Object) -> Vec<u8> {
+    let mut data = label.as_bytes().to_vec();
     data.push(0x00);
     bound.write_canonical(&mut data);
     data

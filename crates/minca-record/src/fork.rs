@@ -40,9 +40,6 @@ pub enum NoProof {
     /// Both are the same.
     #[error("the versions must be two")]
     SameId,
-    /// They are the wrong way round.
-    #[error("`a` must be the version with the lower id")]
-    Order,
     /// They can both be on one line.
     #[error("both versions can be on one line")]
     OneLine,
@@ -55,14 +52,13 @@ impl NoProof {
             NoProof::HasBody => "has-body",
             NoProof::Version(refusal) => refusal.reason(),
             NoProof::SameId => "same-id",
-            NoProof::Order => "order",
             NoProof::OneLine => "one-line",
         }
     }
 }
 
-/// Judges the pair in the body of a `sys.fork` record of `space`. Notes are
-/// not looked at.
+/// Judges the pair in the body of a `sys.fork` record of `space`, in either order. Notes
+/// are not checked.
 ///
 /// # Errors
 /// The first step of 02 §4.10 that fails.
@@ -82,9 +78,6 @@ pub fn judge_pair(a: &Value, b: &Value, space: ContentId) -> Result<LineProof, N
     }
     if a.id() == b.id() {
         return Err(NoProof::SameId);
-    }
-    if a.id() > b.id() {
-        return Err(NoProof::Order);
     }
     let proof = |kind, version: &Version, writer| LineProof {
         kind,

@@ -1,13 +1,12 @@
 //! Sealing to a key agreement key: HPKE (RFC 9180), base mode, one message (01 §9.2).
 //!
-//! The suite is ours, for members among themselves: DHKEM(P-256, HKDF-SHA256), HKDF-SHA256,
-//! AES-256-GCM.
+//! The suite is DHKEM(P-256, HKDF-SHA256), HKDF-SHA256, AES-256-GCM.
 
 use hkdf::Hkdf;
 use sha2::Sha256;
 
 use crate::agreement::{AgreementKey, AgreementPublic};
-use crate::envelope::{OpenError, SealError, VERSION, additional_data, open_gcm, seal_gcm};
+use crate::envelope::{OpenError, SealError, VERSION, context, open_gcm, seal_gcm};
 use crate::json::Object;
 
 /// The label of boxes (03 §9.4).
@@ -28,7 +27,7 @@ pub fn seal(
 ) -> Result<Vec<u8>, SealError> {
     let encapsulated = ephemeral.public().uncompressed();
     let shared = shared_secret(&ephemeral.agree(recipient), &encapsulated, recipient);
-    let (key, nonce) = schedule(&shared, &additional_data(label, bound));
+    let (key, nonce) = schedule(&shared, &context(label, bound));
     let mut sealed = vec![VERSION];
     sealed.extend_from_slice(&encapsulated);
     sealed.extend_from_slice(&seal_gcm(&key, nonce, &[], plaintext)?);
@@ -54,15 +53,15 @@ pub fn open(
         encapsulated,
         &recipient.public(),
     );
-    let (key, nonce) = schedule(&shared, &additional_data(label, bound));
+    let (key, nonce) = schedule(&shared, &context(label, bound));
     open_gcm(&key, nonce, &[], ciphertext)
 }
 
 /// `ExtractAndExpand` of RFC 9180 §4.1.
 fn shared_secret(agreed: &[u8; 32], encapsulated: &[u8], recipient: &AgreementPublic) -> [u8; 32] {
     let (_, extracted) = labeled_extract(KEM_SUITE, &[], b"eae_prk", agreed);
-    let context = [encapsulated, &recipient.uncompressed()].concat();
-    labeled_expand(KEM_SUITE, &extracted, b"shared_secret", &context)
+    let input = [encapsulated, &recipient.uncompressed()].concat();
+    labeled_expand(KEM_SUITE, &extracted, b"shared_secret", &input)
 }
 
 /// `KeySchedule` of RFC 9180 §5.1 in base mode: the key and the first message's nonce.
@@ -70,10 +69,10 @@ fn schedule(shared: &[u8; 32], info: &[u8]) -> ([u8; 32], [u8; 12]) {
     const MODE_BASE: u8 = 0x00;
     let (psk_id_hash, _) = labeled_extract(SUITE, &[], b"psk_id_hash", &[]);
     let (info_hash, _) = labeled_extract(SUITE, &[], b"info_hash", info);
-    let context = [[MODE_BASE].as_slice(), &psk_id_hash, &info_hash].concat();
+    let input = [[MODE_BASE].as_slice(), &psk_id_hash, &info_hash].concat();
     let (_, secret) = labeled_extract(SUITE, shared, b"secret", &[]);
-    let key = labeled_expand(SUITE, &secret, b"key", &context);
-    let nonce = labeled_expand(SUITE, &secret, b"base_nonce", &context);
+    let key = labeled_expand(SUITE, &secret, b"key", &input);
+    let nonce = labeled_expand(SUITE, &secret, b"base_nonce", &input);
     (key, nonce)
 }
 

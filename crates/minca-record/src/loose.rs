@@ -16,9 +16,15 @@ use crate::version::{
 pub const INVITATIONS: &str = "sys.invitation";
 
 /// What only a version of a space has.
-const NOT_IN_A_LOOSE_ONE: [&str; 7] = [
-    "space", "prev", "genesis", "seen", "log", "retain", "deleted",
+const NOT_IN_A_LOOSE_ONE: [&str; 9] = [
+    "space", "prev", "genesis", "seen", "log", "retain", "deleted", "links", "tags",
 ];
+
+/// The longest `to`, in UTF-16 code units.
+const MAX_RECIPIENT: usize = 128;
+
+/// How far `createdAt` may be ahead of the reader's clock, in seconds.
+const MAX_CLOCK_SKEW: u64 = 300;
 
 /// A loose version that is valid. It never joins a space's records.
 #[derive(Clone, Debug)]
@@ -37,9 +43,18 @@ pub enum LooseRefusal {
     /// It has what only a version of a space has, or lacks its body.
     #[error(
         "a loose version has a body, `seq` 0, and none of `space`, `prev`, `genesis`, `seen`, \
-         `log`, `retain` and `deleted`"
+         `log`, `retain`, `deleted`, `links` and `tags`"
     )]
     NotLoose,
+    /// `to` is malformed.
+    #[error("`to` must be a string of at most {MAX_RECIPIENT} characters")]
+    Recipient,
+    /// `createdAt` is not a time.
+    #[error("`createdAt` must be an ISO 8601 time")]
+    CreatedAt,
+    /// It is dated in the future.
+    #[error("`createdAt` is more than 5 minutes in the future: check the signing device's clock")]
+    Future,
     /// Its signature or body don't check out.
     #[error(transparent)]
     Signature(Refusal),
@@ -57,6 +72,9 @@ impl LooseRefusal {
         match self {
             LooseRefusal::Shape(error) => error.reason(),
             LooseRefusal::NotLoose => "not-loose",
+            LooseRefusal::Recipient => "bad-to",
+            LooseRefusal::CreatedAt => "bad-created-at",
+            LooseRefusal::Future => "future",
             LooseRefusal::Signature(refusal) => refusal.reason(),
             LooseRefusal::Note(error) => Refusal::Note(*error).reason(),
             LooseRefusal::NoteTime => "note-time",
@@ -66,11 +84,11 @@ impl LooseRefusal {
 
 impl Loose {
     /// Checks a loose version (02 §3.5). What its note must grant depends on
-    /// its use, and is left to the caller: [`Loose::note`].
+    /// its use, and is left to the caller: [`Loose::note`]. `now_seconds` is Unix time.
     ///
     /// # Errors
     /// The first check that fails.
-    pub fn check(value: Value) -> Result<Loose, LooseRefusal> {
+    pub fn check(value: Value, now_seconds: u64) -> Result<Loose, LooseRefusal> {
         let version = Version::loose_shape(value)?;
         let has_more = NOT_IN_A_LOOSE_ONE
             .iter()
@@ -78,14 +96,28 @@ impl Loose {
         if has_more || version.seq() > 0 || version.body().is_none() {
             return Err(LooseRefusal::NotLoose);
         }
+        let is_recipient = |to: &Value| {
+            to.as_text()
+                .is_some_and(|to| to.utf16_len() <= MAX_RECIPIENT)
+        };
+        if !version.member("to").is_none_or(is_recipient) {
+            return Err(LooseRefusal::Recipient);
+        }
+        let created_ms = version.created_at().as_str().and_then(parse_date_time);
+        let created_ms = created_ms.ok_or(LooseRefusal::CreatedAt)?;
+        // `None` before 1970, when no note is valid.
+        let created = u64::try_from(created_ms.div_euclid(1000)).ok();
         let author = check_signed(&version).map_err(LooseRefusal::Signature)?;
+        if created.is_some_and(|at| at > now_seconds.saturating_add(MAX_CLOCK_SKEW)) {
+            return Err(LooseRefusal::Future);
+        }
         let note = match version.proof() {
             None => None,
             Some(proof) => Some(Note::check(proof, &author)?),
         };
         if note
             .as_ref()
-            .is_some_and(|note| !is_in_time(note, version.created_at()))
+            .is_some_and(|note| !created.is_some_and(|at| note.in_time(at)))
         {
             return Err(LooseRefusal::NoteTime);
         }
@@ -174,14 +206,4 @@ fn check_signed(version: &Version) -> Result<Did, Refusal> {
     check_signature(version, &key)?;
     check_body(version)?;
     Ok(key.did())
-}
-
-/// Whether the note is in time at `created_at`, which must be a time (01
-/// §7.6).
-fn is_in_time(note: &Note, created_at: &Text) -> bool {
-    let Some(ms) = created_at.as_str().and_then(parse_date_time) else {
-        return false;
-    };
-    // Notes count from 1970; before that, ours, none is in time.
-    u64::try_from(ms.div_euclid(1000)).is_ok_and(|at| note.in_time(at))
 }

@@ -6,17 +6,19 @@ use crate::base64url::{self, is_base64url};
 use crate::command::{covers, is_command};
 use crate::did::Did;
 use crate::json::{Object, Text, Value};
-use crate::policy::Policy;
+use crate::policy::{Policy, is_within_literal_depth};
 use crate::required::Required;
-use crate::signature::{PublicKey, Signature, parse_signature};
+use crate::signature::{PublicKey, Signature, normalize_s, parse_signature};
 use crate::signing::SigningKey;
 
 /// A note's `type`.
 pub const NOTE_TYPE: &str = "minca/ucan/dlg@1";
 /// The largest a note may be, in bytes of its canonical form.
-pub const GREATEST_NOTE: usize = 65_536;
+pub const GREATEST_NOTE: usize = 16_384;
 /// The longest a note's `nonce` may be.
 pub const GREATEST_NONCE: usize = 64;
+/// The longest space id in a note's `sub`, in characters.
+const MAX_SUBJECT_SPACE: usize = 128;
 
 /// Why a note doesn't check out: the first step of 01 §7.5 that fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -24,14 +26,14 @@ pub enum NoteError {
     /// It is not formed as 01 §7.1 says.
     #[error(transparent)]
     Shape(#[from] NoteShapeError),
-    /// It isn't about its issuer.
-    #[error("note: expected sub to be iss")]
+    /// Its subject is an account other than its issuer.
+    #[error("note: expected sub to be iss or space:<id>")]
     Subject,
     /// It is for another key.
     #[error("note: expected aud to be the key that shows it")]
     Audience,
-    /// Its signature doesn't verify under `iss`.
-    #[error("note: the signature doesn't verify")]
+    /// Its signature doesn't verify under `iss`, or has a high `s`.
+    #[error("note: the signature doesn't verify or is not in low-S form")]
     Signature,
 }
 
@@ -43,15 +45,18 @@ pub struct NoteShapeError {
     pub expected: &'static str,
 }
 
-/// A note that checks out: well-formed, about its issuer, signed by it. Says nothing of time.
+/// A verified note: well-formed, about its issuer or one space, and signed by its issuer.
+/// Its time bounds are checked separately, by [`Note::in_time`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Note {
     issuer: Did,
     audience: Did,
+    /// The only space the note applies in; `None` if it is about the whole account.
+    space: Option<Box<str>>,
     command: Text,
     policy: Policy,
-    expires: Option<u64>,
-    not_before: Option<u64>,
+    expires: u64,
+    not_before: u64,
 }
 
 /// A note of the right form, of which nothing else was checked.
@@ -59,7 +64,7 @@ pub struct Note {
 pub struct UnverifiedNote {
     note: Note,
     issuer_key: PublicKey,
-    is_about_issuer: bool,
+    is_subject_valid: bool,
     signed: Vec<u8>,
     signature: Signature,
 }
@@ -82,19 +87,14 @@ impl Note {
 
     /// Whether the note is in time at `at`, whole seconds since 1970 (01 §7.6).
     pub fn in_time(&self, at: u64) -> bool {
-        self.not_before.is_none_or(|start| start <= at) && self.expires.is_none_or(|end| at < end)
+        (self.not_before..self.expires).contains(&at)
     }
 
-    /// Whether the note lets its audience run `command` with `arguments` (01 §8). No time is read.
-    pub fn grants(&self, command: &str, arguments: &Object) -> bool {
-        covers(&self.command, command) && self.policy.holds(arguments)
-    }
-
-    /// Whether the note grants all of `required`.
-    pub fn grants_all(&self, required: &[Required]) -> bool {
-        required
-            .iter()
-            .all(|required| self.grants(required.command, &required.arguments))
+    /// Whether the note satisfies `required` (01 §7.5). Time bounds are not checked.
+    pub fn grants(&self, required: &Required<'_>) -> bool {
+        (self.space.is_none() || self.space.as_deref() == required.space)
+            && covers(&self.command, required.command)
+            && self.policy.holds(&required.arguments)
     }
 }
 
@@ -109,15 +109,17 @@ impl UnverifiedNote {
         self.note.issuer
     }
 
-    /// Checks the rest: that it is about its issuer, for `author`, and signed (steps 2 to 4).
+    /// Checks the rest: its subject, that its audience is `author`, and its signature.
     pub fn verify(self, author: &Did) -> Result<Note, NoteError> {
-        if !self.is_about_issuer {
+        if !self.is_subject_valid {
             return Err(NoteError::Subject);
         }
         if self.note.audience != *author {
             return Err(NoteError::Audience);
         }
-        if !self.issuer_key.verify(&self.signed, &self.signature) {
+        if normalize_s(self.signature) != self.signature
+            || !self.issuer_key.verify(&self.signed, &self.signature)
+        {
             return Err(NoteError::Signature);
         }
         Ok(self.note)
@@ -149,7 +151,7 @@ impl UnverifiedNote {
         let signed = signed_bytes(note);
         let size = signed.len() + r#","sig":"#.len() + sig.canonical().len();
         if size > GREATEST_NOTE {
-            return Err(expected("at most 65536 bytes"));
+            return Err(expected("at most 16384 bytes"));
         }
 
         let required = |name: &str| payload.get(name).and_then(Value::as_text);
@@ -163,12 +165,13 @@ impl UnverifiedNote {
             .and_then(Value::as_str)
             .and_then(|audience| parse_knowing(audience, author))
             .ok_or(expected("aud to be a P-256 DID"))?;
-        let is_about_issuer = payload
-            .get("sub")
-            .and_then(Value::as_str)
-            .and_then(|subject| parse_knowing(subject, Some(&issuer_key.did())))
-            .map(|subject| subject == issuer_key.did())
-            .ok_or(expected("sub to be a P-256 DID"))?;
+        let subject = payload.get("sub").and_then(Value::as_str);
+        let space = subject.and_then(subject_space);
+        let is_subject_valid = space.is_some()
+            || subject
+                .and_then(|subject| parse_knowing(subject, Some(&issuer_key.did())))
+                .ok_or(expected("sub to be a P-256 DID or space:<id>"))?
+                == issuer_key.did();
         let command = required("cmd")
             .filter(|cmd| is_command(cmd))
             .ok_or(expected("cmd to be a command path"))?;
@@ -179,27 +182,12 @@ impl UnverifiedNote {
         if !required("nonce").is_some_and(is_nonce) {
             return Err(expected("nonce to be 1 to 64 of A-Z a-z 0-9 - _"));
         }
-        if payload
-            .get("meta")
-            .is_some_and(|meta| meta.as_object().is_none())
-        {
-            return Err(expected("meta, if there, to be an object"));
+        if !payload.get("meta").is_none_or(is_meta) {
+            return Err(expected("meta to be an object at most 32 levels deep"));
         }
-        let expires = match payload.get("exp") {
-            None | Some(Value::Null) => None,
-            Some(end) => Some(
-                end.whole_number()
-                    .ok_or(expected("exp to be whole seconds or null"))?,
-            ),
-        };
-        let not_before = match payload.get("nbf") {
-            None => None,
-            Some(start) => Some(
-                start
-                    .whole_number()
-                    .ok_or(expected("nbf to be whole seconds"))?,
-            ),
-        };
+        let seconds = |name| payload.get(name).and_then(Value::whole_number);
+        let expires = seconds("exp").ok_or(expected("exp to be whole seconds"))?;
+        let not_before = seconds("nbf").ok_or(expected("nbf to be whole seconds"))?;
         if payload.iter().any(|(name, _)| !is_payload_member(name)) {
             return Err(expected("no other member in payload"));
         }
@@ -207,6 +195,7 @@ impl UnverifiedNote {
         let note = Note {
             issuer: issuer_key.did(),
             audience,
+            space: space.map(Box::from),
             command: command.clone(),
             policy,
             expires,
@@ -215,7 +204,7 @@ impl UnverifiedNote {
         Ok(UnverifiedNote {
             note,
             issuer_key,
-            is_about_issuer,
+            is_subject_valid,
             signed,
             signature,
         })
@@ -236,9 +225,21 @@ pub fn sign_note(payload: Object, issuer: &SigningKey) -> Value {
         ("type", Value::from(NOTE_TYPE)),
         ("payload", Value::from(payload)),
     ]);
-    let signature = issuer.sign(&signed_bytes(&note));
+    let signature = normalize_s(issuer.sign(&signed_bytes(&note)));
     note.insert("sig", base64url::encode(&signature));
     note.into()
+}
+
+/// Whether `value` is a valid `meta` for a note or a role's grant (01 §7.1).
+pub fn is_meta(value: &Value) -> bool {
+    value.as_object().is_some() && is_within_literal_depth(value)
+}
+
+/// The id in a subject of the form `space:<id>` (01 §7.2).
+fn subject_space(subject: &str) -> Option<&str> {
+    let id = subject.strip_prefix("space:")?;
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._~-".contains(&byte);
+    ((1..=MAX_SUBJECT_SPACE).contains(&id.len()) && id.bytes().all(is_allowed)).then_some(id)
 }
 
 fn is_payload_member(name: &Text) -> bool {

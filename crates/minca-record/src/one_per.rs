@@ -2,58 +2,37 @@
 
 use aws_lc_rs::hmac;
 
+use crate::content_id::ContentId;
 use crate::definition::KeyPart;
 use crate::derive::{SpaceKey, hkdf};
-use crate::hash::sha256;
 use crate::json::{Text, Value};
 use crate::links::Link;
 use crate::record_key::owned_key;
 
-/// Our guess at the label of the key under a private space's first key (02
-/// §7.3, §16.8).
+const PUBLIC_ONE_PER: &str = "minca/public-one-per/v1|";
 const ONE_PER: &str = "minca/one-per/v1";
 
 /// How many bytes of the digest a key holds.
 const DIGEST_BYTES: usize = 20;
 
-/// What the digest of a derived key is made with.
+/// The HMAC key that a space's `onePer` record keys are derived with.
 #[derive(Clone)]
-pub struct OnePerKey(Digest);
-
-#[derive(Clone)]
-enum Digest {
-    Plain,
-    Keyed([u8; 32]),
-}
+pub struct OnePerKey([u8; 32]);
 
 impl OnePerKey {
-    /// For a public space, where anyone can derive the keys.
-    pub fn public() -> OnePerKey {
-        OnePerKey(Digest::Plain)
+    /// For a public space, from its id.
+    pub fn of_public_space(space: ContentId) -> OnePerKey {
+        OnePerKey(hkdf(format!("{PUBLIC_ONE_PER}{space}").as_bytes(), ONE_PER))
     }
 
     /// For a private space, from its first space key.
     pub fn of_first_space_key(first_space_key: &SpaceKey) -> OnePerKey {
-        OnePerKey(Digest::Keyed(hkdf(first_space_key.bytes(), ONE_PER)))
-    }
-
-    /// The secret that the digest is keyed with; `None` for a public space.
-    pub fn secret(&self) -> Option<&[u8; 32]> {
-        match &self.0 {
-            Digest::Plain => None,
-            Digest::Keyed(secret) => Some(secret),
-        }
+        OnePerKey(hkdf(first_space_key.bytes(), ONE_PER))
     }
 
     fn digest(&self, text: &[u8]) -> String {
-        let digest = match &self.0 {
-            Digest::Plain => sha256(text).to_vec(),
-            Digest::Keyed(secret) => {
-                let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
-                hmac::sign(&key, text).as_ref().to_vec()
-            }
-        };
-        crate::hex::encode(digest.get(..DIGEST_BYTES).unwrap_or_default())
+        let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), text);
+        crate::hex::encode(mac.as_ref().get(..DIGEST_BYTES).unwrap_or_default())
     }
 }
 

@@ -1,35 +1,49 @@
 //! Record keys: their grammar and the owner part (02 §4.1).
 
-use crate::hash::hex40;
+use data_encoding::BASE32_NOPAD;
+
+use crate::hash::sha256_of_parts;
 
 /// The longest record key, in characters (02 §10).
 pub const MAX_RECORD_KEY: usize = 128;
 
 /// How many characters of an owned key name its owner.
-const OWNER_LEN: usize = 40;
+const OWNER_LEN: usize = 26;
+
+const OWNER_LABEL: &[u8] = b"minca/record-owner/v1|";
 
 /// Whether `key` is a record key: `^[a-z0-9:._-]{1,128}$` (02 §4.1).
 pub fn is_record_key(key: &str) -> bool {
     (1..=MAX_RECORD_KEY).contains(&key.len()) && key.bytes().all(is_key_byte)
 }
 
-/// The owner part of an owned key, `^[0-9a-f]{40}:.+$`, or `None` for a key of
-/// another kind (02 §4.1).
-///
-/// How an owned key looks is a guess of ours (02 §16.1): this function and
-/// [`owned_key`] are the only places that know it.
+/// The owner part of an owned key, `^[a-z2-7]{26}\.[a-z0-9:._-]{1,101}$`; `None` for any other
+/// key (02 §4.1).
 pub fn owner_part(key: &str) -> Option<&str> {
-    let (owner, rest) = key.split_at_checked(OWNER_LEN)?;
-    let name = rest.strip_prefix(':')?;
-    let is_hex = owner
-        .bytes()
-        .all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-    (is_hex && !name.is_empty()).then_some(owner)
+    let (owner, name) = key.split_once('.')?;
+    let is_owner = owner.len() == OWNER_LEN
+        && owner
+            .bytes()
+            .all(|b| matches!(b, b'a'..=b'z' | b'2'..=b'7'));
+    (is_owner && !name.is_empty() && is_record_key(key)).then_some(owner)
+}
+
+/// Whether `key` is a shared key: `^one:[0-9a-f]{40}$` (02 §4.1).
+pub fn is_shared_key(key: &str) -> bool {
+    key.strip_prefix("one:").is_some_and(|hex| {
+        hex.len() == 40 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
+    })
+}
+
+/// The owner part of the keys of the account `root`, a DID (02 §4.1).
+pub fn owner_of(root: &str) -> String {
+    let digest = sha256_of_parts(&[OWNER_LABEL, root.as_bytes()]);
+    BASE32_NOPAD.encode(&digest[..16]).to_ascii_lowercase()
 }
 
 /// The owned key of the account `root` (a DID) with this `name` (02 §4.1).
 pub fn owned_key(root: &str, name: &str) -> String {
-    format!("{}:{name}", hex40(root))
+    format!("{}.{name}", owner_of(root))
 }
 
 fn is_key_byte(byte: u8) -> bool {
@@ -49,7 +63,7 @@ mod tests {
 
     #[test]
     fn an_owner_part_in_a_multibyte_key_does_not_panic() {
-        let key = format!("{}é:x", "a".repeat(39));
+        let key = format!("{}é.x", "a".repeat(25));
         assert_eq!(owner_part(&key), None);
     }
 
@@ -59,9 +73,6 @@ mod tests {
             "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd",
             "x",
         );
-        assert_eq!(
-            owner_part(&key),
-            Some("6f84748d0060d75ec4767c101275af7b2e7c4ab1")
-        );
+        assert_eq!(owner_part(&key), Some("qovqsjh67br54lk2vzutwcypue"));
     }
 }

@@ -3,7 +3,9 @@
 use thiserror::Error;
 
 use crate::definition::DEFINITION_KEY;
+use crate::did::Did;
 use crate::json::{Object, Text};
+use crate::version::Version;
 
 /// Defines a collection.
 pub const COLLECTION_DEFINE: &str = "/collection/define";
@@ -11,7 +13,7 @@ pub const COLLECTION_DEFINE: &str = "/collection/define";
 pub const ACCESS_CHANGE: &str = "/access/change";
 /// Writes a record.
 pub const RECORD_WRITE: &str = "/record/write";
-/// Deletes a record.
+/// Deletes a record. Only role grants use it; a note needs [`RECORD_WRITE`] for a delete.
 pub const RECORD_DELETE: &str = "/record/delete";
 /// Reads a space's records.
 pub const RECORD_READ: &str = "/record/read";
@@ -36,31 +38,16 @@ pub const ACCESS_COLLECTIONS: [&str; 12] = [
     "sys.stepdown",
     "sys.succeed",
 ];
-const ABOUT_THE_ACCOUNT: [&str; 2] = ["sys.memberkey", "sys.profile"];
 
-/// A command and its arguments, all of which a note must grant.
+/// A requirement that a note must satisfy (01 §7.5).
 #[derive(Clone, Debug, PartialEq)]
-pub struct Required {
+pub struct Required<'a> {
     /// The command path.
-    pub command: &'static str,
-    /// Its arguments.
+    pub command: &'a str,
+    /// The id of the space the command runs in; `None` for the account as a whole.
+    pub space: Option<&'a str>,
+    /// The arguments that the note's policy reads.
     pub arguments: Object,
-}
-
-/// What of a version decides what its note must grant.
-#[derive(Clone, Copy, Debug)]
-pub struct VersionAsked<'a> {
-    /// Its space's id.
-    pub space: &'a str,
-    /// Its collection.
-    pub collection: &'a Text,
-    /// Its record key.
-    pub key: &'a str,
-    /// Whether it deletes its record.
-    pub is_delete: bool,
-    /// Whether its space is known to be one of its account's own. A host knows it of carry spaces
-    /// alone.
-    pub in_own_space: bool,
 }
 
 /// A version in `sys.collection` defines nothing: its key doesn't start `collection:`.
@@ -70,52 +57,73 @@ pub struct NoDefinitionError;
 
 /// Whether `collection` is one of [`ACCESS_COLLECTIONS`].
 pub fn is_access_collection(collection: &Text) -> bool {
-    is_one_of(collection, &ACCESS_COLLECTIONS)
+    ACCESS_COLLECTIONS.iter().any(|name| collection == name)
 }
 
-/// What the note of a version in a space must grant. A key without a note needs nothing.
-pub fn required_of_version(version: VersionAsked<'_>) -> Result<Vec<Required>, NoDefinitionError> {
-    let (command, about) = if version.collection == DEFINITIONS {
-        let defined = version
-            .key
-            .strip_prefix(DEFINITION_KEY)
-            .ok_or(NoDefinitionError)?;
-        (COLLECTION_DEFINE, Text::from(defined))
-    } else if is_access_collection(version.collection) {
-        (ACCESS_CHANGE, version.collection.clone())
-    } else if version.is_delete {
-        (RECORD_DELETE, version.collection.clone())
-    } else {
-        (RECORD_WRITE, version.collection.clone())
-    };
-    let arguments = Object::from([("space", Text::from(version.space)), ("collection", about)]);
-    let mut required = vec![Required { command, arguments }];
-    if version.in_own_space || is_one_of(version.collection, &ABOUT_THE_ACCOUNT) {
-        required.push(Required {
-            command: ACCOUNT_WRITE,
-            arguments: Object::new(),
-        });
+/// The requirements for the note of `version`, written for the account `root` in `space` (01 §8).
+/// The account's own spaces also need [`required_for_account`].
+///
+/// # Errors
+/// [`NoDefinitionError`].
+pub fn required_of_version<'a>(
+    version: &Version,
+    root: &Did,
+    space: &'a str,
+) -> Result<Vec<Required<'a>>, NoDefinitionError> {
+    let collection = version.collection();
+    let mut required = vec![in_collection(RECORD_WRITE, space, collection)];
+    if collection == DEFINITIONS {
+        let defined = version.key().strip_prefix(DEFINITION_KEY);
+        let defined = defined.ok_or(NoDefinitionError)?;
+        required.push(in_collection(COLLECTION_DEFINE, space, defined));
+    } else if ACCESS_COLLECTIONS.contains(&collection) {
+        required.push(in_collection(ACCESS_CHANGE, space, collection));
+    }
+    if is_about_account(version, root) {
+        required.push(required_for_account());
     }
     Ok(required)
 }
 
-/// What a note must grant for its key to invite to a role of `space` (03 §7.4).
-pub fn required_to_invite(space: &str) -> Required {
-    let arguments = Object::from([("space", space), ("collection", "sys.invite")]);
+/// The requirement for acting as the account itself (01 §8).
+pub fn required_for_account() -> Required<'static> {
     Required {
-        command: ACCESS_CHANGE,
-        arguments,
+        command: ACCOUNT_WRITE,
+        space: None,
+        arguments: Object::new(),
     }
 }
 
-/// What a note must grant for its key to read `space` for the account, or to share reading it.
-pub fn required_to_read(space: &str) -> Required {
+/// The requirement for inviting to a role of `space` (03 §7.4).
+pub fn required_to_invite(space: &str) -> Required<'_> {
+    in_collection(ACCESS_CHANGE, space, "sys.invite")
+}
+
+/// The requirement for reading `space`, or sharing it to view (03 §7.4).
+pub fn required_to_read(space: &str) -> Required<'_> {
     Required {
         command: RECORD_READ,
+        space: Some(space),
         arguments: Object::from([("space", space)]),
     }
 }
 
-fn is_one_of(collection: &Text, names: &[&str]) -> bool {
-    names.iter().any(|name| collection == name)
+fn in_collection<'a>(command: &'a str, space: &'a str, collection: &str) -> Required<'a> {
+    Required {
+        command,
+        space: Some(space),
+        arguments: Object::from([("space", space), ("collection", collection)]),
+    }
+}
+
+/// Whether the version changes its own account's membership, profile or other keys.
+fn is_about_account(version: &Version, root: &Did) -> bool {
+    let body = version.body().and_then(|body| body.as_object());
+    let field = |name| body?.get(name)?.as_text();
+    match version.collection() {
+        "sys.stepdown" | "sys.memberkey" | "sys.profile" => true,
+        "sys.assign" | "sys.remove" => field("did").is_some_and(|did| *did == *root.to_string()),
+        "sys.revoke" => body.is_some() && field("key") != Some(version.author()),
+        _ => false,
+    }
 }

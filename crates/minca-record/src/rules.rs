@@ -45,7 +45,7 @@ impl RuleRefusal {
 /// What the host can read of a space's bodies (02 §7.2).
 #[derive(Clone)]
 pub enum Sight {
-    /// A public space: every body it has, and the tags they must have.
+    /// A public space: bodies that aren't sealed, their tags and derived keys.
     Public(TagKey),
     /// A private space of which the host has no key: only bodies that aren't
     /// sealed, and no tags or derived keys.
@@ -53,12 +53,10 @@ pub enum Sight {
 }
 
 impl Sight {
-    /// The body as far as it can be read.
+    /// The body, unless it is sealed or `null`: peers treat both as unreadable, in public spaces
+    /// too.
     pub fn body<'a>(&self, body: Option<&'a Value>) -> Option<&'a Value> {
-        match self {
-            Sight::Public(_) => body,
-            Sight::Blind => body.filter(|body| !is_sealed_body(body)),
-        }
+        body.filter(|body| !body.is_null() && !is_sealed_body(body))
     }
 
     /// What the version of a definition says, as far as it can be read. `None`
@@ -142,7 +140,7 @@ fn check_tags(
     definition: &Definition,
     version: &Version,
 ) -> Result<(), RuleRefusal> {
-    let (Sight::Public(tag_key), Some(body)) = (sight, version.body()) else {
+    let (Sight::Public(tag_key), Some(body)) = (sight, sight.body(version.body())) else {
         return Ok(());
     };
     let due = tags(
@@ -152,8 +150,18 @@ fn check_tags(
         body,
         &version.links().collect::<Vec<_>>(),
     );
-    let has: BTreeSet<&str> = version.tags().collect();
-    if due.iter().map(String::as_str).eq(has) {
+    let is_match = match version.member("tags") {
+        None | Some(Value::Null) => due.is_empty(),
+        Some(Value::Array(list)) => {
+            let has: BTreeSet<_> = list.iter().map(Value::as_str).collect();
+            due.iter().map(|tag| Some(tag.as_str())).eq(has)
+        }
+        // Clients read a string as a list of its characters, and skip other values if there are
+        // no topics.
+        Some(Value::String(text)) => text.is_empty() && due.is_empty(),
+        Some(_) => definition.topics.is_empty(),
+    };
+    if is_match {
         Ok(())
     } else {
         Err(RuleRefusal::Tags)
@@ -177,16 +185,20 @@ fn check_one_per(
     version: &Version,
     root: &str,
 ) -> Result<(), RuleRefusal> {
-    let (Sight::Public(_), Some(parts), Some(body)) =
-        (sight, &definition.rules.one_per, version.body())
-    else {
+    let (Sight::Public(_), Some(space), Some(parts), Some(body)) = (
+        sight,
+        version.space(),
+        &definition.rules.one_per,
+        version.body(),
+    ) else {
         return Ok(());
     };
-    if version.seq() > 0 {
+    // Unlike tags and `fixed`, this rule applies to a `null` body.
+    if version.seq() > 0 || is_sealed_body(body) {
         return Ok(());
     }
     let key = derived_key(
-        &OnePerKey::public(),
+        &OnePerKey::of_public_space(space),
         version.collection(),
         parts,
         root,

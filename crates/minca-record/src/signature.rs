@@ -15,6 +15,13 @@ pub fn parse_signature(text: &str) -> Result<Signature, Base64UrlError> {
     base64url::decode_exact(text)
 }
 
+/// The equivalent signature with `s ≤ n/2`, the only form a note may have (01 §7.1). A signature
+/// whose `r` or `s` is out of range is returned unchanged.
+pub(crate) fn normalize_s(signature: Signature) -> Signature {
+    p256::ecdsa::Signature::from_slice(&signature)
+        .map_or(signature, |parsed| parsed.normalize_s().to_bytes().into())
+}
+
 /// A key, ready to verify any number of signatures with. Cheap to clone, and worth keeping:
 /// making one takes a square root, about a third of a verify.
 #[derive(Clone)]
@@ -32,6 +39,17 @@ impl PublicKey {
         match key.parsed {
             Some(_) => Ok(key),
             None => Err(DidError::Point),
+        }
+    }
+
+    /// Parses a version's `author`, which may also hold an uncompressed point (01 §4).
+    ///
+    /// # Errors
+    /// As [`PublicKey::parse`], if it has neither form.
+    pub fn parse_author(did: &str) -> Result<PublicKey, DidError> {
+        match Did::parse_uncompressed(did) {
+            Some(did) => Ok(PublicKey::of(did)),
+            None => PublicKey::parse(did),
         }
     }
 

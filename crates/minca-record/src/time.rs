@@ -1,6 +1,8 @@
 //! Times as the protocol writes and reads them: `createdAt` and the timestamp
 //! of a sync item (02 §11).
 
+use crate::json::Text;
+
 /// The furthest time from 1970 that ECMAScript's `Date` holds, in milliseconds.
 const MAX_TIME_MS: i64 = 8_640_000_000_000_000;
 
@@ -32,6 +34,17 @@ pub fn parse_date_time(text: &str) -> Option<i64> {
     }
     let ms = days * MS_PER_DAY + within_day;
     (-MAX_TIME_MS..=MAX_TIME_MS).contains(&ms).then_some(ms)
+}
+
+/// Whether a client's `Date.parse` might accept `text` (02 §9.3).
+///
+/// Beyond the standard format, each JavaScript engine accepts forms of its own, and refusing an
+/// access change that clients accept stalls a space. So this only rejects text without a digit,
+/// and `YYYY-MM-DDTHH:mm` with a field out of range.
+pub(crate) fn may_be_time(text: &Text) -> bool {
+    let rest = text.as_wtf8();
+    let has_digit = || rest.iter().any(u8::is_ascii_digit);
+    Reader { rest }.fields_in_range().unwrap_or_else(has_digit)
 }
 
 /// Whether `text` is a real time exactly as `toISOString` writes one of the
@@ -81,6 +94,22 @@ impl Reader<'_> {
     /// A number of two digits, no larger than `max`.
     fn two(&mut self, max: i64) -> Option<i64> {
         self.digits(2).filter(|number| *number <= max)
+    }
+
+    /// Whether the fields of a leading `YYYY-MM-DDTHH:mm` are in range; `None` for other text.
+    fn fields_in_range(&mut self) -> Option<bool> {
+        self.year()?;
+        let mut in_range = true;
+        for (separator, range) in [
+            (b'-', 1..=12),
+            (b'-', 1..=31),
+            (b'T', 0..=24),
+            (b':', 0..=59),
+        ] {
+            self.take(separator).then_some(())?;
+            in_range &= range.contains(&self.digits(2)?);
+        }
+        Some(in_range)
     }
 
     /// The date, as days since 1970.

@@ -11,7 +11,7 @@ use crate::json::Value;
 use crate::links::{Link, is_rel};
 
 /// The most tags a version carries (02 §8.3).
-pub use crate::version::MAX_TAGS;
+pub const MAX_TAGS: usize = 64;
 
 /// The most parts of a field path.
 const MAX_PATH_PARTS: usize = 4;

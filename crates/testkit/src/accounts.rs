@@ -99,7 +99,8 @@ pub fn note(account: &SigningKey, device: &Did, command: &str) -> Value {
         ("cmd", command.into()),
         ("pol", Vec::new().into()),
         ("nonce", "AAAA".into()),
-        ("exp", Value::Null),
+        ("nbf", Value::from(0u32)),
+        ("exp", u32::MAX.into()),
     ]);
     sign_note(payload, account)
 }

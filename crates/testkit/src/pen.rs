@@ -6,9 +6,10 @@ use minca_access::keys;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::hash::{hex40, sha256};
+use minca_record::hash::sha256;
 use minca_record::json::{Object, Value};
 use minca_record::note::sign_note;
+use minca_record::record_key::owned_key;
 use minca_record::{base64url, signing::SigningKey};
 
 /// A signing key from a number.
@@ -111,7 +112,8 @@ pub fn note(account: &SigningKey, key: &Did, command: &str) -> Value {
         ("cmd", command.into()),
         ("pol", Vec::<Value>::new().into()),
         ("nonce", "AAECAwQFBgcICQoL".into()),
-        ("exp", Value::Null),
+        ("nbf", Value::from(0u32)),
+        ("exp", u32::MAX.into()),
     ]);
     sign_note(fields, account)
 }
@@ -271,10 +273,12 @@ impl Pen {
         ]);
         match draft.prev {
             None => {
-                version.insert(
-                    "key",
-                    format!("{}:{}", hex40(&self.did.to_string()), draft.name),
-                );
+                let mut key = owned_key(&self.did.to_string(), draft.name);
+                // `sys.*` takes no owned keys (02 §4.1).
+                if collection.starts_with("sys.") {
+                    key = key.replacen('.', ":", 1);
+                }
+                version.insert("key", key);
                 version.insert("seq", 0u32);
             }
             Some(prev) => {

@@ -20,7 +20,7 @@ use testkit::pen;
 use engine::rows::{Batch, RecordRow, VersionRow};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use minca_record::hash::hex40;
+use minca_record::record_key::owner_of;
 use minca_record::version::{Parts, Version};
 use sqlx::{Connection, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
@@ -118,11 +118,11 @@ impl Given {
         let space = space(&[&key(1)], &[]);
         let account = key(100);
         let mut device = Pen::new(key(90), &space);
-        let owner = hex40(&account.did().to_string());
+        let owner = owner_of(&account.did().to_string());
         let note = pen::note(&account, &device.did, "/");
         let words = "x".repeat(WORDS);
         let version = device.write_with(&Draft::first("", &words), |version| {
-            version.insert("key", format!("{owner}:{:09}", 0));
+            version.insert("key", format!("{owner}.{:09}", 0));
             version.insert("proof", note);
         });
         let version = Version::shape(version.into()).unwrap();

@@ -59,7 +59,7 @@ fn messages(space: &Constitution, founder: &mut Pen) -> (Vec<Object>, Vec<Vec<u8
     let note = pen::note(&account, &device.did, "/");
     let words = "x".repeat(WORDS);
     let mut bytes = 0;
-    let owner = minca_record::hash::hex40(&account.did().to_string());
+    let owner = minca_record::record_key::owner_of(&account.did().to_string());
     let messages = (0..WARM_UP + MESSAGES)
         .map(|message| {
             let versions: Vec<Vec<u8>> = (0..PER_MESSAGE)
@@ -68,7 +68,7 @@ fn messages(space: &Constitution, founder: &mut Pen) -> (Vec<Object>, Vec<Vec<u8
                         second: (message * PER_MESSAGE + number) as u64 % 3_600,
                         ..Draft::first("", &words)
                     };
-                    let name = format!("{owner}:{message}x{number}");
+                    let name = format!("{owner}.{message}x{number}");
                     let version = device.write_with(&draft, |version| {
                         version.insert("key", name);
                         version.insert("seen", vec![seen[0].to_string().into()]);

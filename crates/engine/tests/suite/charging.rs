@@ -5,8 +5,8 @@ use crate::support::host::Host;
 use crate::support::host_and_pen;
 use crate::support::responder::{answer, did_after, hello};
 use engine::{Count, EngineConfig, Event, PeerId, PeerMessage};
-use minca_record::hash::hex40;
 use minca_record::json::Object;
+use minca_record::record_key::owner_of;
 use minca_sync::message::{Asked, Message, Reconcile, RequestId, Want, WantFile};
 use minca_sync::negentropy::{SortedItems, initiate};
 use testkit::pen::{Draft, Pen, id_of, key, note};
@@ -372,14 +372,14 @@ fn a_change_does_not_wait_for_what_its_peer_may_not_ask_yet() {
 fn taken_at_once(config: EngineConfig, has_notes: bool) -> usize {
     let (mut host, mut pen) = host_and_pen(config);
     let account = key(1);
-    let of_account = hex40(&account.did().to_string());
+    let of_account = owner_of(&account.did().to_string());
     for n in 0..10 {
         let name = format!("r{n}");
         let draft = Draft::first(&name, "one");
         let device = key(50 + n);
         let version = match has_notes {
             true => Pen::new(device.clone(), &host.space).write_with(&draft, |version| {
-                version.insert("key", format!("{of_account}:{name}"));
+                version.insert("key", format!("{of_account}.{name}"));
                 version.insert("proof", note(&account, &device.did(), "/record"));
             }),
             false => pen.write(&draft),

@@ -75,7 +75,7 @@ fn every_version_gets_the_answer_its_case_has() {
     ]
     .concat();
     let cases = list(member(&vectors, "judged"), "cases");
-    assert_eq!(cases.len(), 160);
+    assert_eq!(cases.len(), 239);
     let mut wrong = Vec::new();
     for case in cases {
         let space = match string(case, "space") {

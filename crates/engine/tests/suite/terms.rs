@@ -5,7 +5,6 @@ use crate::support::host::{Host, talk};
 use engine::rows::{Takes, Terms};
 use engine::{Count, EngineConfig, Event, PeerId, PeerMessage};
 use minca_record::did::Did;
-use minca_record::hash::hex40;
 use minca_record::json::{Object, Value};
 use minca_record::note::sign_note;
 use minca_record::signing::SigningKey;
@@ -212,13 +211,12 @@ fn in_a_carry_space_a_note_must_speak_for_the_account() {
                 ("cmd", command.into()),
                 ("pol", Vec::<Value>::new().into()),
                 ("nonce", "AAECAwQFBgcICQoL".into()),
-                ("exp", Value::Null),
+                ("nbf", Value::from(0u32)),
+                ("exp", u32::MAX.into()),
             ]),
             &account,
         );
-        let of_account = format!("{}:a", hex40(&account.did().to_string()));
         let version = Pen::new(device, &space).write_with(&pass("a"), |version| {
-            version.insert("key", of_account);
             version.insert("proof", note);
         });
         host.hear_versions(1, std::slice::from_ref(&version));

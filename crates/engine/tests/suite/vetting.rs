@@ -80,14 +80,15 @@ fn a_note_that_passed_for_one_key_passes_for_no_other() {
         ("cmd", "/".into()),
         ("pol", Vec::<Value>::new().into()),
         ("nonce", "AAECAwQFBgcICQoL".into()),
-        ("exp", Value::Null),
+        ("nbf", Value::from(0u32)),
+        ("exp", u32::MAX.into()),
     ]);
     let note = sign_note(payload, &account);
     let shown = |pen: &mut Pen, note: &Value| -> Value {
-        let owner = minca_record::hash::hex40(&account.did().to_string());
+        let owner = minca_record::record_key::owner_of(&account.did().to_string());
         let draft = Draft::first("a", "words");
         let version = pen.write_with(&draft, |version| {
-            version.insert("key", format!("{owner}:a"));
+            version.insert("key", format!("{owner}.a"));
             version.insert("proof", note.clone());
         });
         version.into()

@@ -127,11 +127,13 @@ fn unchecked_of(
     let body_is_read = sight.body(version.body()).is_some();
     let both_are_read = body_is_read && sight.body(first.body).is_some();
     let can_derive = has_keys && body_is_read;
+    let can_derive_key =
+        can_derive || (has_keys && version.body().is_some_and(|body| body.is_null()));
     let is_measured = version.seq() > 0 && first.retain;
     let applying = [
         (!definition.topics.is_empty() && !can_derive, TAGS),
         (
-            rules.one_per.is_some() && version.seq() == 0 && !can_derive,
+            rules.one_per.is_some() && version.seq() == 0 && !can_derive_key,
             ONE_PER,
         ),
         (

@@ -93,7 +93,7 @@ pub(super) fn of_refusal(refusal: &Refusal) -> Ruling {
         | Refusal::AuthorNotAKey
         | Refusal::SignatureInvalid
         | Refusal::BodyMismatch => "9.4",
-        Refusal::Note(_) | Refusal::NoteScope | Refusal::NotForAccount => "9.5",
+        Refusal::Note(_) | Refusal::NoteTime | Refusal::NoteScope | Refusal::NotForAccount => "9.5",
         Refusal::KeyOwner => "9.6",
     };
     Ruling {

@@ -163,7 +163,8 @@ fn close(
     let key = match given.starts_with("did:key:") {
         true => given.to_owned(),
         false => {
-            let invite = Invite::parse(invite_in(given)).and_then(check_invitation);
+            let invite = Invite::parse(invite_in(given))
+                .and_then(|invite| check_invitation(invite, UnixTime::now().seconds()));
             let invite = invite.context(
                 "expected an invite, or its key as `holdfast member access` shows it, did:key:zDn…",
             )?;
@@ -206,7 +207,8 @@ pub(super) fn invite_given(given: &Path) -> anyhow::Result<Option<String>> {
 
 /// What an invite lets this device keep of a space.
 pub(super) fn entry_of(text: &str) -> anyhow::Result<SpaceEntry> {
-    let invitation = Invite::parse(invite_in(text)).and_then(check_invitation);
+    let invitation = Invite::parse(invite_in(text))
+        .and_then(|invite| check_invitation(invite, UnixTime::now().seconds()));
     let invitation = invitation.context(
         "expected a space card's file, or an invite: by itself, in a file, or behind `invite=` in a link",
     )?;

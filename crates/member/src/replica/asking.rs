@@ -61,6 +61,7 @@ impl Replica {
     fn check_allowed(&self, version: &Version) -> Result<(), WriteError> {
         let gatekeeper = self.gatekeeper();
         let account = self.device.account().did();
+        minca_record::version::check_owner(version, &account).map_err(WriteError::Key)?;
         let checked = minca_record::version::Checked {
             version: version.clone(),
             author: self.device.did(),

@@ -13,9 +13,10 @@ use minca_access::history;
 use minca_access::{ChangeKeyError, NoEvent};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use minca_record::hex;
 use minca_record::json::{Object, Text, Value};
 use minca_record::required::is_access_collection;
-use minca_record::rules::RuleRefusal;
+use minca_record::rules::{RuleRefusal, has_rules};
 use minca_record::version::{ShapeError, Version};
 use minca_sync::message::Holds;
 use thiserror::Error;
@@ -24,7 +25,7 @@ use crate::clock::UnixTime;
 use crate::gatekeeper::Gatekeeper;
 use crate::holdings::{Holdings, JournalError};
 use crate::identity::Device;
-use crate::randomness::{Randomness, RandomnessError};
+use crate::randomness::{Randomness, RandomnessError, random_bytes};
 use crate::space::{Opened, Space, SpaceError};
 use crate::sync::{Effect, Event, Sync};
 use crate::write::{Draft, Position, new_record_key};
@@ -41,6 +42,9 @@ pub enum WriteError {
     /// What would be written is no version: its collection, key, links or size.
     #[error(transparent)]
     Shape(#[from] ShapeError),
+    /// The account may not start a record at this key (02 §4.1).
+    #[error(transparent)]
+    Key(minca_record::version::Refusal),
     /// A version by this device's key came from elsewhere: under this key it could use a place of
     /// a line twice. [`Replica::use_fresh_key`] helps.
     #[error("another copy of this device wrote under its key: a fresh key is needed")]
@@ -334,6 +338,10 @@ impl Replica {
         }
         let key = match write.key.or(derived) {
             Some(key) => key,
+            // `sys.*` takes no owned keys (02 §4.1).
+            None if !has_rules(&write.collection) => {
+                hex::encode(&random_bytes::<16>(&mut *self.randomness)?)
+            }
             None => new_record_key(&root, &mut *self.randomness)?,
         };
         let current = self.holdings.current(&key);

@@ -24,7 +24,7 @@ pub(super) fn one_per_key(
         return Ok(None);
     };
     let with = match space.constitution().encryption_key_id() {
-        None => OnePerKey::public(),
+        None => OnePerKey::of_public_space(space.id()),
         Some(first) => {
             let first = space.held_key(first).ok_or(WriteError::FirstKeyMissing)?;
             OnePerKey::of_first_space_key(first)

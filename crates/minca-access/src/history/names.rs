@@ -51,6 +51,9 @@ impl Names {
 
     /// The name of an account or key that was met.
     pub(super) fn known_did(&self, did: &Did) -> Option<Name> {
+        if !did.is_compressed() {
+            return self.known(&did.to_string().into());
+        }
         self.by_point.get(did.point()).copied()
     }
 

@@ -27,12 +27,12 @@ struct Body {
 
 /// Whether an invite may be joined with: steps 2 to 4 of 03 §7.6, in order. Its
 /// note must have been in time when the invitation was signed. The key is taken
-/// as it is: the history names it, or it opens nothing.
+/// as it is: the history names it, or it opens nothing. `now_seconds` is Unix time.
 ///
 /// # Errors
 /// The first rule that fails.
-pub fn check_invitation(invite: Invite) -> Result<Invitation, InviteRefusal> {
-    let loose = Loose::check(invite.invitation.clone().into())?;
+pub fn check_invitation(invite: Invite, now_seconds: u64) -> Result<Invitation, InviteRefusal> {
+    let loose = Loose::check(invite.invitation.clone().into(), now_seconds)?;
     let object = loose.body().as_object().ok_or(InviteRefusal::NoInvite)?;
     let body = read_body(object)?;
     let is_to_a_role = body.role.is_some() || invite.secret.is_some();
@@ -43,7 +43,7 @@ pub fn check_invitation(invite: Invite) -> Result<Invitation, InviteRefusal> {
         } else {
             required_to_read(space)
         };
-        if !note.grants_all(&[required]) {
+        if !note.grants(&required) {
             return Err(InviteRefusal::NoteScope);
         }
     }

@@ -38,7 +38,7 @@ fn first_key(vectors: &serde_json::Value) -> SpaceKey {
 }
 
 fn check(invite: &str) -> Result<Invitation, InviteRefusal> {
-    Invite::parse(invite).and_then(check_invitation)
+    Invite::parse(invite).and_then(|invite| check_invitation(invite, u64::MAX))
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn nothing_of_an_invite_is_shown() {
     let given = text(&vectors["invitations"]["cases"][0]["invite"]);
     let invite = Invite::parse(given).unwrap();
     assert_eq!(format!("{invite:?}"), "Invite(..)");
-    let shown = format!("{:?}", check_invitation(invite).unwrap());
+    let shown = format!("{:?}", check_invitation(invite, u64::MAX).unwrap());
     let key = text(&vectors["spaceKeys"]["K0"]["key"]);
     assert!(!shown.contains(key) && !shown.contains("255") && !shown.contains("secret"));
 }

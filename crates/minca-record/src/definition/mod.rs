@@ -1,6 +1,5 @@
 //! Collection definitions: what their bodies say and when they count (02 §6).
 
-mod network;
 mod rules;
 mod schema;
 
@@ -13,9 +12,6 @@ use crate::topics::Topic;
 pub use crate::required::DEFINITIONS;
 /// How the key of a definition's record begins; the name it defines follows.
 pub const DEFINITION_KEY: &str = "collection:";
-
-/// The largest `screen`, in bytes of UTF-8 (02 §10).
-pub const MAX_SCREEN: usize = 49_152;
 
 /// The most topics a collection has (02 §8.1).
 pub const MAX_TOPICS: usize = 8;
@@ -66,18 +62,9 @@ pub enum InvalidDefinition {
     /// `rules`.
     #[error("`rules` may have `onePer`, `fixed` and `final` and nothing else")]
     Rules,
-    /// `contract`.
-    #[error("`contract` must be an object")]
-    Contract,
     /// `topics`.
     #[error("`topics` must be at most {MAX_TOPICS} distinct field paths or link roles")]
     Topics,
-    /// `screen`.
-    #[error("`screen` must be a string that isn't blank, of at most {MAX_SCREEN} bytes")]
-    Screen,
-    /// `network`.
-    #[error("`network` must be at most 8 distinct origins, beside a `screen`")]
-    Network,
 }
 
 impl InvalidDefinition {
@@ -94,10 +81,7 @@ impl InvalidDefinition {
             InvalidDefinition::History => "history",
             InvalidDefinition::Links => "links",
             InvalidDefinition::Rules => "rules",
-            InvalidDefinition::Contract => "contract",
             InvalidDefinition::Topics => "topics",
-            InvalidDefinition::Screen => "screen",
-            InvalidDefinition::Network => "network",
         }
     }
 }
@@ -139,25 +123,10 @@ pub fn read_definition(key: &str, body: &Value) -> Result<Definition, InvalidDef
         None => Rules::default(),
         Some(rules) => Rules::read(rules).ok_or(InvalidDefinition::Rules)?,
     };
-    check(
-        body,
-        "contract",
-        |value| value.as_object().is_some(),
-        InvalidDefinition::Contract,
-    )?;
     let topics = match body.get("topics") {
         None => Vec::new(),
         Some(topics) => topics_of(topics).ok_or(InvalidDefinition::Topics)?,
     };
-    check(
-        body,
-        "screen",
-        network::is_screen,
-        InvalidDefinition::Screen,
-    )?;
-    let has_screen = body.contains("screen");
-    let is_network = |value: &Value| network::is_network(value, has_screen);
-    check(body, "network", is_network, InvalidDefinition::Network)?;
     Ok(Definition {
         name: name.into(),
         rules,
@@ -177,8 +146,8 @@ pub fn is_definable(name: &str) -> bool {
 }
 
 /// Whether a body has the form of a sealed one, as it does in a private space
-/// (03 §8.3): an object with the strings `sealed` and `keyId`. In a public
-/// space such a body is read like any other (02 §6.1).
+/// (03 §8.3): an object with the strings `sealed` and `keyId`. Such a body is
+/// unreadable in a public space too.
 pub fn is_sealed_body(body: &Value) -> bool {
     let has_text = |object: &Object, name| object.get(name).is_some_and(|v| v.as_text().is_some());
     body.as_object()

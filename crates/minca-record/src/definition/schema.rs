@@ -9,16 +9,18 @@ const TYPES: [&str; 7] = [
 ];
 
 /// Whether `value` is a schema: an object with only the dialect's keywords,
-/// each as it must be.
+/// each well-formed, and any `x-` annotations.
 pub(super) fn is_schema(value: &Value) -> bool {
-    // Bodies nest at most 64 deep (02 §4.6), so this recursion does too.
+    // The version's depth limit bounds this recursion.
     let Some(object) = value.as_object() else {
         return false;
     };
     object.iter().all(|(keyword, value)| {
-        keyword
-            .as_str()
-            .is_some_and(|keyword| is_keyword(keyword, value))
+        let is_annotation = keyword.as_wtf8().starts_with(b"x-") && keyword != "x-choicesFrom";
+        is_annotation
+            || keyword
+                .as_str()
+                .is_some_and(|keyword| is_keyword(keyword, value))
     })
 }
 
@@ -72,10 +74,9 @@ fn is_one_of(value: &Value) -> bool {
 
 fn is_choices_from(object: &Object) -> bool {
     let is_field = |field: &Value| field.as_text().is_some_and(|field| !field.is_empty());
-    object.len() == 2
-        && object
-            .get("rel")
-            .and_then(Value::as_str)
-            .is_some_and(is_rel)
+    object
+        .get("rel")
+        .and_then(Value::as_str)
+        .is_some_and(is_rel)
         && object.get("field").is_some_and(is_field)
 }

@@ -10,6 +10,7 @@ pub use statement::{GREATEST_DEPTH, GREATEST_STATEMENTS, Outcome, PolicyError, S
 
 use crate::json::{Object, Value};
 use statement::Reader;
+pub(crate) use statement::is_within_literal_depth;
 
 /// The argument a peer without the space key can't read; only `/record/write` has it.
 pub const UNREADABLE: &str = "body";

@@ -1,8 +1,10 @@
 //! Selectors: which part of the arguments a statement is about (01 §7.4).
 
+use std::rc::Rc;
+
 use thiserror::Error;
 
-use crate::json::{self, GREATEST_WHOLE_NUMBER, Object, Text, Value};
+use crate::json::{self, Object, Text, Value};
 
 /// A text is no selector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -41,8 +43,8 @@ pub(super) enum Found<'a> {
     Scalar(&'a Value),
     Object(&'a Object),
     Array(&'a [Value]),
-    /// An array that isn't in the data: the values of an object.
-    Values(Vec<&'a Value>),
+    /// An array that isn't in the data: the results of `[]`.
+    Values(Rc<[Found<'a>]>),
 }
 
 static NULL: Value = Value::Null;
@@ -60,15 +62,7 @@ impl Selector {
     }
 
     pub(super) fn find<'a>(&self, start: Found<'a>) -> Option<Found<'a>> {
-        let mut found = start;
-        for segment in &self.segments {
-            found = match step(found, &segment.step) {
-                Some(next) => next,
-                None if segment.or_null => Found::Scalar(&NULL),
-                None => return None,
-            };
-        }
-        Some(found)
+        resolve(&self.segments, start)
     }
 
     /// How many steps it takes.
@@ -93,6 +87,27 @@ impl Selector {
     }
 }
 
+/// Applies `segments` in order. The segments after a `[]` apply to each element; that recursion
+/// descends into the data, so the data's depth bounds it.
+fn resolve<'a>(mut segments: &[Segment], mut found: Found<'a>) -> Option<Found<'a>> {
+    while let [segment, rest @ ..] = segments {
+        found = match step(found, &segment.step) {
+            Some(list) if segment.step == Step::Elements && !rest.is_empty() => {
+                let elements = list.elements()?;
+                let results = elements
+                    .iter()
+                    .map(|element| resolve(rest, element.clone()));
+                return results.collect::<Option<_>>().map(Found::Values);
+            }
+            Some(next) => next,
+            None if segment.or_null => Found::Scalar(&NULL),
+            None => return None,
+        };
+        segments = rest;
+    }
+    Some(found)
+}
+
 fn step<'a>(found: Found<'a>, step: &Step) -> Option<Found<'a>> {
     match (step, found) {
         (Step::Member(name), Found::Object(object)) => {
@@ -104,7 +119,7 @@ fn step<'a>(found: Found<'a>, step: &Step) -> Option<Found<'a>> {
         }
         (Step::Element(index), Found::Values(values)) => {
             let place = element_place(*index, values.len())?;
-            Some(values[place].into())
+            Some(values[place].clone())
         }
         (Step::Slice { from, to }, Found::Array(elements)) => {
             let range = slice_range(*from, *to, elements.len());
@@ -112,10 +127,10 @@ fn step<'a>(found: Found<'a>, step: &Step) -> Option<Found<'a>> {
         }
         (Step::Slice { from, to }, Found::Values(values)) => {
             let range = slice_range(*from, *to, values.len());
-            Some(Found::Values(values[range].to_vec()))
+            Some(Found::Values(values[range].into()))
         }
         (Step::Elements, Found::Object(object)) => Some(Found::Values(
-            object.iter().map(|(_, value)| value).collect(),
+            object.iter().map(|(_, value)| value.into()).collect(),
         )),
         (Step::Elements, found @ (Found::Array(_) | Found::Values(_))) => Some(found),
         _ => None,
@@ -162,7 +177,10 @@ impl<'a> Found<'a> {
             (Found::Array(elements), Value::Array(other)) => *elements == other.as_slice(),
             (Found::Values(values), Value::Array(other)) => {
                 values.len() == other.len()
-                    && values.iter().zip(other).all(|(own, other)| *own == other)
+                    && values
+                        .iter()
+                        .zip(other)
+                        .all(|(own, other)| own.equals(other))
             }
             _ => false,
         }
@@ -176,12 +194,12 @@ impl<'a> Found<'a> {
     }
 
     /// The elements of an array or the values of an object; `None` for a scalar.
-    pub(super) fn elements(&self) -> Option<Vec<&'a Value>> {
+    pub(super) fn elements(&self) -> Option<Rc<[Found<'a>]>> {
         match self {
             Found::Scalar(_) => None,
-            Found::Object(object) => Some(object.iter().map(|(_, value)| value).collect()),
-            Found::Array(elements) => Some(elements.iter().collect()),
-            Found::Values(values) => Some(values.clone()),
+            Found::Object(object) => Some(object.iter().map(|(_, value)| value.into()).collect()),
+            Found::Array(elements) => Some(elements.iter().map(Found::from).collect()),
+            Found::Values(values) => Some(Rc::clone(values)),
         }
     }
 
@@ -190,7 +208,7 @@ impl<'a> Found<'a> {
             Found::Scalar(value) => (*value).clone(),
             Found::Object(object) => Value::Object((*object).clone()),
             Found::Array(elements) => Value::Array(elements.to_vec()),
-            Found::Values(values) => Value::Array(values.iter().copied().cloned().collect()),
+            Found::Values(values) => Value::Array(values.iter().map(Found::to_value).collect()),
         }
     }
 }
@@ -203,23 +221,21 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn read(mut self) -> Result<Selector, SelectorError> {
         self.expect(b'.', "'.'")?;
-        let mut segments = Vec::new();
-        if self.at == self.text.len() {
-            return Ok(Selector { segments });
-        }
-        segments.push(match self.peek() {
-            Some(b'[') => self.segment_in_brackets()?,
-            _ => self.segment_by_name()?,
-        });
+        let mut segments: Vec<Segment> = Vec::new();
+        let mut after_dot = true;
         while let Some(byte) = self.peek() {
-            segments.push(match byte {
-                b'.' => {
-                    self.at += 1;
-                    self.segment_by_name()?
-                }
-                b'[' => self.segment_in_brackets()?,
+            match byte {
+                b'[' => segments.push(self.segment_in_brackets()?),
+                b'.' if !after_dot => self.at += 1,
+                // The identity selector cannot fail, so `?` on it has no effect.
+                b'?' if segments.is_empty() => self.at += 1,
+                _ if after_dot => segments.push(self.segment_by_name()?),
                 _ => return Err(self.error("'.', '[', '?' or the end")),
-            });
+            }
+            after_dot = byte == b'.';
+        }
+        if after_dot && !segments.is_empty() {
+            return Err(self.error("a name or '['"));
         }
         Ok(Selector { segments })
     }
@@ -229,8 +245,7 @@ impl Reader<'_> {
         if !matches!(rest.first(), Some(b'A'..=b'Z' | b'a'..=b'z' | b'_')) {
             return Err(self.error("a letter or '_'"));
         }
-        let in_name =
-            |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | b'-');
+        let in_name = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
         let length = rest
             .iter()
             .position(|byte| !in_name(byte))
@@ -245,13 +260,7 @@ impl Reader<'_> {
         let step = match self.peek() {
             Some(b']') => Step::Elements,
             Some(b'"') => Step::Member(self.json_string()?),
-            Some(b':') => {
-                self.at += 1;
-                Step::Slice {
-                    from: None,
-                    to: Some(self.integer()?),
-                }
-            }
+            Some(b':') => self.slice(None)?,
             _ => self.element_or_slice()?,
         };
         self.expect(b']', "']'")?;
@@ -263,15 +272,17 @@ impl Reader<'_> {
         if self.peek() != Some(b':') {
             return Ok(Step::Element(first));
         }
+        self.slice(Some(first))
+    }
+
+    /// Reads a slice from its colon on.
+    fn slice(&mut self, from: Option<i64>) -> Result<Step, SelectorError> {
         self.at += 1;
         let to = match self.peek() {
             Some(b']') => None,
             _ => Some(self.integer()?),
         };
-        Ok(Step::Slice {
-            from: Some(first),
-            to,
-        })
+        Ok(Step::Slice { from, to })
     }
 
     fn integer(&mut self) -> Result<i64, SelectorError> {
@@ -283,22 +294,13 @@ impl Reader<'_> {
             self.at += 1;
         }
         let digits = &self.text[digits_start..self.at];
-        let zero_is_right = digits == "0" && !negative;
-        if digits.is_empty() || digits.starts_with('0') && !zero_is_right {
+        if digits.is_empty() || digits.starts_with('0') && digits != "0" {
             self.at = start;
-            return Err(self.error("an integer in its one spelling"));
+            return Err(self.error("an integer without leading zeros"));
         }
-        let magnitude = digits
-            .parse::<u64>()
-            .ok()
-            .filter(|&magnitude| magnitude <= GREATEST_WHOLE_NUMBER);
-        match magnitude.and_then(|magnitude| i64::try_from(magnitude).ok()) {
-            Some(magnitude) => Ok(if negative { -magnitude } else { magnitude }),
-            None => {
-                self.at = start;
-                Err(self.error("an integer below 2^53"))
-            }
-        }
+        // Saturating is exact: no array is that long.
+        let magnitude = digits.parse().unwrap_or(i64::MAX);
+        Ok(if negative { -magnitude } else { magnitude })
     }
 
     fn json_string(&mut self) -> Result<Text, SelectorError> {
@@ -316,9 +318,6 @@ impl Reader<'_> {
             Ok(Value::String(text)) => text,
             _ => return Err(self.error("a JSON string")),
         };
-        if text.as_str().is_none() {
-            return Err(self.error("a string without lone surrogates"));
-        }
         self.at += end + 1;
         Ok(text)
     }

@@ -1,5 +1,7 @@
 //! Statements: well-formedness and the three outcomes (01 §7.4).
 
+use std::rc::Rc;
+
 use thiserror::Error;
 
 use super::UNREADABLE;
@@ -8,9 +10,9 @@ use super::selector::{Found, Selector, SelectorError};
 use crate::json::{Object, Value};
 
 /// Statements a policy may have, counted at every depth.
-pub const GREATEST_STATEMENTS: usize = 1024;
+pub const GREATEST_STATEMENTS: usize = 256;
 /// How deep a statement may be; one of the policy's own list is at depth 1.
-pub const GREATEST_DEPTH: usize = 16;
+pub const GREATEST_DEPTH: usize = 32;
 
 /// Why a value is no policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -91,9 +93,11 @@ impl Reader {
             _ => return Err(PolicyError::Statement),
         };
         let kind = match (operator, operands) {
-            (Some("=="), [selector, value]) => Kind::Equal(read_selector(selector)?, value.clone()),
+            (Some("=="), [selector, value]) => {
+                Kind::Equal(read_selector(selector)?, read_literal(value)?)
+            }
             (Some("!="), [selector, value]) => {
-                Kind::Unequal(read_selector(selector)?, value.clone())
+                Kind::Unequal(read_selector(selector)?, read_literal(value)?)
             }
             (Some("<"), [selector, value]) => compare(selector, Comparison::Less, value)?,
             (Some("<="), [selector, value]) => compare(selector, Comparison::LessOrEqual, value)?,
@@ -130,8 +134,39 @@ impl Reader {
 }
 
 fn read_selector(value: &Value) -> Result<Selector, PolicyError> {
-    let text = value.as_str().ok_or(PolicyError::Statement)?;
-    Ok(Selector::read(text)?)
+    let text = value.as_text().ok_or(PolicyError::Statement)?;
+    if let Some(text) = text.as_str() {
+        return Ok(Selector::read(text)?);
+    }
+    // A lone surrogate is only valid inside a quoted name, where its escape means the same.
+    let mut escaped = String::new();
+    for character in char::decode_utf16(text.utf16_units()) {
+        match character {
+            Ok(character) => escaped.push(character),
+            Err(lone) => escaped += &format!("\\u{:04x}", lone.unpaired_surrogate()),
+        }
+    }
+    Ok(Selector::read(&escaped)?)
+}
+
+fn read_literal(value: &Value) -> Result<Value, PolicyError> {
+    if !is_within_literal_depth(value) {
+        return Err(PolicyError::Operand("a value at most 32 levels deep"));
+    }
+    Ok(value.clone())
+}
+
+/// Whether no value inside `value` lies more than [`GREATEST_DEPTH`] levels below it.
+pub(crate) fn is_within_literal_depth(value: &Value) -> bool {
+    fn fits(value: &Value, levels: usize) -> bool {
+        let child_fits = |child| levels > 0 && fits(child, levels - 1);
+        match value {
+            Value::Array(list) => list.iter().all(child_fits),
+            Value::Object(object) => object.iter().all(|(_, child)| child_fits(child)),
+            _ => true,
+        }
+    }
+    fits(value, GREATEST_DEPTH)
 }
 
 fn compare(selector: &Value, comparison: Comparison, number: &Value) -> Result<Kind, PolicyError> {
@@ -146,7 +181,7 @@ enum Start<'a> {
     /// As `Arguments`, to a peer that can't read [`UNREADABLE`].
     Unread(&'a Object),
     /// Inside `all` and `any`.
-    Element(&'a Value),
+    Element(&'a Found<'a>),
 }
 
 impl<'a> Start<'a> {
@@ -155,7 +190,7 @@ impl<'a> Start<'a> {
             Start::Arguments(arguments) => selector.find(Found::Object(arguments)),
             Start::Unread(_) if selector.reads(UNREADABLE) => None,
             Start::Unread(arguments) => selector.find(Found::Object(arguments)),
-            Start::Element(value) => selector.find(value.into()),
+            Start::Element(element) => selector.find(element.clone()),
         }
     }
 }
@@ -228,14 +263,14 @@ impl Statement {
             Kind::All(selector, inner) => over_elements(start.find(selector), |elements| {
                 every(
                     elements
-                        .into_iter()
+                        .iter()
                         .map(|element| inner.judge(Start::Element(element))),
                 )
             }),
             Kind::Any(selector, inner) => over_elements(start.find(selector), |elements| {
                 some(
                     elements
-                        .into_iter()
+                        .iter()
                         .map(|element| inner.judge(Start::Element(element))),
                 )
             }),
@@ -245,7 +280,7 @@ impl Statement {
 
 fn over_elements<'a>(
     found: Option<Found<'a>>,
-    judge: impl Fn(Vec<&'a Value>) -> Outcome,
+    judge: impl Fn(Rc<[Found<'a>]>) -> Outcome,
 ) -> Outcome {
     match found {
         Some(found) => found.elements().map_or(Outcome::False, judge),

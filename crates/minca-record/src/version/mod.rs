@@ -10,9 +10,7 @@ mod verify;
 pub use chain::{Chain, ChainRefusal, Held, Missing, follows};
 pub use order::supersedes;
 pub use parts::{Parts, join};
-pub use shape::{
-    MAX_COLLECTION, MAX_CREATED_AT, MAX_DEPTH, MAX_SEEN, MAX_TAGS, MAX_VERSION_BYTES, ShapeError,
-};
+pub use shape::{MAX_DEPTH, MAX_SEEN, MAX_VERSION_BYTES, ShapeError};
 
 pub use verify::{
     Checked, Refusal, author_key, check, check_body, check_id, check_note, check_owner,
@@ -139,7 +137,8 @@ impl Version {
     }
 
     /// Heads of the access history its writer knew, at most 64; the space's id
-    /// stands for the constitution. Empty also when it has no `seen`.
+    /// stands for the constitution. Empty also when it has no `seen`. An entry
+    /// that is not a content id appears as an id that no version has.
     pub fn seen(&self) -> &[ContentId] {
         &self.seen
     }

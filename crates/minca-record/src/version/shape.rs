@@ -1,39 +1,29 @@
 //! The shape of a version: what can be told from it alone (02 §4.6).
 
 use super::{Chain, LogPlace, UNSIGNED, Version, as_id};
-use crate::base64url::is_base64url;
 use crate::content_id::ContentId;
+use crate::hash::sha256_of_parts;
 use crate::json::{Object, Text, Value};
 use crate::links::are_links;
 use crate::record_key::is_record_key;
 use crate::signature::{Signature, parse_signature};
 
-/// The deepest a version may nest, itself being 1 (02 §10).
-pub const MAX_DEPTH: usize = 64;
+/// The deepest a version may nest, itself being 1. The protocol has no limit (02 §10); this one
+/// leaves room for a message's own levels within [`MESSAGE_DEPTH`](crate::json::MESSAGE_DEPTH).
+pub const MAX_DEPTH: usize = 120;
 
-/// The largest version, in bytes of its whole canonical form (02 §10).
-pub const MAX_VERSION_BYTES: usize = 1_048_576;
-
-/// The longest collection name, in UTF-16 code units (02 §10).
-pub const MAX_COLLECTION: usize = 128;
-
-/// The longest `createdAt`, in UTF-16 code units (02 §10).
-pub const MAX_CREATED_AT: usize = 64;
+/// The largest version, in bytes of its whole canonical form. The protocol has no limit (02 §10);
+/// this one fits in a 16 MiB message.
+pub const MAX_VERSION_BYTES: usize = 15 << 20;
 
 /// The most heads in `seen` (03 §3.2).
 pub const MAX_SEEN: usize = 64;
 
-/// The most tags (02 §10).
-pub const MAX_TAGS: usize = 64;
-
 /// The signed part of most versions is smaller, note and all.
 const USUAL_BYTES: usize = 2048;
 
-/// The longest `bodyHash`, in UTF-16 code units.
-const MAX_BODY_HASH: usize = 128;
-
-/// The length of a tag: 16 bytes in base64url.
-const TAG_LEN: usize = 22;
+/// The longest `bodyHash`, `log.prev` or entry of `seen`, in UTF-16 code units.
+const MAX_REFERENCE: usize = 128;
 
 /// Why a JSON value is no version: the first check of 02 §4.6 that fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,14 +43,12 @@ pub enum ShapeError {
     /// `author` is no string.
     #[error("`author` must be a string")]
     Author,
-    /// `collection` is no collection name.
-    #[error(
-        "`collection` must be a string of 1 to {MAX_COLLECTION} characters without control \
-         characters or lone surrogates"
-    )]
+    /// `collection` is not a string, or has a lone surrogate. Peers cannot store such a name,
+    /// because their store keys hold it percent-encoded (05 §10).
+    #[error("`collection` must be a string without lone surrogates")]
     Collection,
-    /// `createdAt` is no string, or too long, or empty.
-    #[error("`createdAt` must be a string of 1 to {MAX_CREATED_AT} characters")]
+    /// `createdAt` is not a string.
+    #[error("`createdAt` must be a string")]
     CreatedAt,
     /// `key` is no record key.
     #[error("`key` must be 1 to 128 of the characters a-z, 0-9, `:`, `.`, `_` and `-`")]
@@ -75,7 +63,9 @@ pub enum ShapeError {
     )]
     Chain,
     /// `seen` is no list of ids, or too long.
-    #[error("`seen` must be a list of at most {MAX_SEEN} content ids")]
+    #[error(
+        "`seen` must be a list of at most {MAX_SEEN} strings of 1 to {MAX_REFERENCE} characters"
+    )]
     Seen,
     /// `deleted` or `retain` is something else than `true`.
     #[error("`deleted` and `retain` are `true` or absent")]
@@ -83,19 +73,17 @@ pub enum ShapeError {
     /// `body` and `bodyHash` don't go with `deleted`.
     #[error(
         "a delete has no `bodyHash` and no `body` but null, any other version has a `bodyHash` of \
-         1 to {MAX_BODY_HASH} characters"
+         1 to {MAX_REFERENCE} characters"
     )]
     Body,
     /// `links` is no list of links, or too long.
     #[error("`links` must be a list of at most 32 objects with exactly `rel` and `to`")]
     Links,
-    /// `tags` is no list of tags, or too long.
-    #[error("`tags` must be a list of at most {MAX_TAGS} strings of 22 base64url characters")]
-    Tags,
     /// `log` is no place in a line.
     #[error(
         "`log` must be an object with an integer `n` from 0 to 2^53 - 1 and, unless `n` is 0, a \
-         `prev` that is an id and not the version's own"
+         `prev` of 1 to {MAX_REFERENCE} characters that is not the version's own id; no other \
+         member is allowed"
     )]
     Log,
     /// `proof` is no object.
@@ -124,7 +112,6 @@ impl ShapeError {
             ShapeError::Flag => "bad-flag",
             ShapeError::Body => "bad-body",
             ShapeError::Links => "bad-links",
-            ShapeError::Tags => "bad-tags",
             ShapeError::Log => "bad-log",
             ShapeError::Proof => "bad-proof",
             ShapeError::SignatureForm => "bad-signature-form",
@@ -161,10 +148,10 @@ pub(super) fn read(value: Value, log_rule: LogRule) -> Result<Version, ShapeErro
         .and_then(Value::as_text)
         .cloned()
         .ok_or(ShapeError::Author)?;
-    let collection = collection(&object).ok_or(ShapeError::Collection)?;
-    let created_at =
-        short_text(&object, "createdAt", MAX_CREATED_AT).ok_or(ShapeError::CreatedAt)?;
-    let created_at = created_at.clone();
+    let collection = object.get("collection").and_then(Value::as_str);
+    let collection = collection.ok_or(ShapeError::Collection)?.into();
+    let created_at = object.get("createdAt").and_then(Value::as_text);
+    let created_at = created_at.ok_or(ShapeError::CreatedAt)?.clone();
     let key = key(&object).ok_or(ShapeError::Key)?;
     let seq = object
         .get("seq")
@@ -177,9 +164,6 @@ pub(super) fn read(value: Value, log_rule: LogRule) -> Result<Version, ShapeErro
     check_body(&object, deleted)?;
     if object.get("links").is_some_and(|links| !are_links(links)) {
         return Err(ShapeError::Links);
-    }
-    if object.get("tags").is_some_and(|tags| !are_tags(tags)) {
-        return Err(ShapeError::Tags);
     }
     let log = match log_rule {
         LogRule::Required => log(&object, id).ok_or(ShapeError::Log)?,
@@ -233,21 +217,25 @@ fn canonical_size(object: &Object, signed_part: &[u8], body: Option<&[u8]>) -> u
     size
 }
 
-fn collection(object: &Object) -> Option<Box<str>> {
-    let text = short_text(object, "collection", MAX_COLLECTION)?.as_str()?;
-    let is_plain = text.bytes().all(|byte| byte >= 0x20 && byte != 0x7f);
-    is_plain.then(|| text.into())
-}
-
 fn key(object: &Object) -> Option<Box<str>> {
     let key = object.get("key")?.as_str()?;
     is_record_key(key).then(|| key.into())
 }
 
-/// A string member of 1 to `max` UTF-16 code units.
-fn short_text<'a>(object: &'a Object, name: &str, max: usize) -> Option<&'a Text> {
-    let text = object.get(name)?.as_text()?;
-    (1..=max).contains(&text.utf16_len()).then_some(text)
+fn reference_text(value: &Value) -> Option<&Text> {
+    let text = value.as_text()?;
+    (1..=MAX_REFERENCE)
+        .contains(&text.utf16_len())
+        .then_some(text)
+}
+
+/// Reads `log.prev` or an entry of `seen`. A string that is not a content id is allowed but
+/// matches no version, so it maps to the hash of bytes that are not JSON.
+fn reference(value: &Value) -> Option<ContentId> {
+    as_id(value).or_else(|| {
+        let digest = sha256_of_parts(&[b"\0", reference_text(value)?.as_wtf8()]);
+        Some(ContentId::from_digest(digest))
+    })
 }
 
 fn chain(object: &Object, seq: u64, own: ContentId) -> Result<Option<Chain>, ShapeError> {
@@ -276,7 +264,7 @@ fn seen(object: &Object) -> Result<Vec<ContentId>, ShapeError> {
         return Err(ShapeError::Seen);
     }
     list.iter()
-        .map(|id| as_id(id).ok_or(ShapeError::Seen))
+        .map(|id| reference(id).ok_or(ShapeError::Seen))
         .collect()
 }
 
@@ -293,28 +281,17 @@ fn check_body(object: &Object, deleted: bool) -> Result<(), ShapeError> {
         let no_content = matches!(object.get("body"), None | Some(Value::Null));
         no_content && object.get("bodyHash").is_none()
     } else {
-        short_text(object, "bodyHash", MAX_BODY_HASH).is_some()
+        object.get("bodyHash").and_then(reference_text).is_some()
     };
     if good { Ok(()) } else { Err(ShapeError::Body) }
-}
-
-fn are_tags(value: &Value) -> bool {
-    let Some(list) = value.as_array() else {
-        return false;
-    };
-    list.len() <= MAX_TAGS && list.iter().all(|tag| tag.as_str().is_some_and(is_tag))
-}
-
-fn is_tag(text: &str) -> bool {
-    is_base64url(text, TAG_LEN)
 }
 
 fn log(object: &Object, own: ContentId) -> Option<LogPlace> {
     let log = object.get("log")?.as_object()?;
     let n = log.get("n").and_then(Value::whole_number)?;
-    let prev = match (n, log.get("prev")) {
-        (0, None) => None,
-        (1.., Some(prev)) => Some(other_id(prev, own)?),
+    let prev = match (n, log.get("prev"), log.len()) {
+        (0, None, 1) => None,
+        (1.., Some(prev), 2) => Some(reference(prev).filter(|prev| *prev != own)?),
         _ => return None,
     };
     Some(LogPlace { n, prev })

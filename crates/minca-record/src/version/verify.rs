@@ -5,12 +5,13 @@
 use super::{ShapeError, Version};
 use crate::content_id::ContentId;
 use crate::did::{Did, Dids};
-use crate::hash::hex40;
 use crate::json::{Text, Value};
 use crate::note::{Note, NoteError};
-use crate::record_key::owner_part;
-use crate::required::{Required, VersionAsked, is_access_collection, required_of_version};
+use crate::record_key::{is_shared_key, owner_of, owner_part};
+use crate::required::{is_access_collection, required_for_account, required_of_version};
+use crate::rules::has_rules;
 use crate::signature::PublicKey;
+use crate::time::may_be_time;
 
 /// A version that passed [`check`], and whose it is.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,7 +62,7 @@ pub enum Refusal {
     #[error("`id` must be the content id of the version without `id`, `signature` and `body`")]
     IdMismatch,
     /// Its author is no key.
-    #[error("`author` must be a P-256 did:key in its one spelling")]
+    #[error("`author` must be a P-256 did:key")]
     AuthorNotAKey,
     /// The author didn't sign it.
     #[error("`signature` doesn't verify under `author`")]
@@ -72,14 +73,24 @@ pub enum Refusal {
     /// Its note doesn't check out.
     #[error(transparent)]
     Note(#[from] NoteError),
+    /// It has a note, and its `createdAt` is not a time.
+    #[error("a version with a note must have a `createdAt` that is a time")]
+    NoteTime,
     /// Its note doesn't grant what it does.
-    #[error("the note must grant the command that this version is judged by")]
+    #[error(
+        "the note must grant /record/write for this space and collection, and also \
+         /collection/define for a definition, /access/change for another access change, and \
+         /account/write for a change to the account itself"
+    )]
     NoteScope,
     /// It is in its account's own space, and its note doesn't speak for the account as a whole.
     #[error("in an account's own space the note must let its key write about the account itself")]
     NotForAccount,
-    /// It begins a record at another account's key.
-    #[error("a first version at an owned key must be by the owner")]
+    /// It is a first version at a key that its account may not use in its collection.
+    #[error(
+        "a first version's key must be `<owner>.<name>` with its own account's owner part, or \
+         `one:<40 hex digits>`; in `sys.*` it must have neither form"
+    )]
     KeyOwner,
 }
 
@@ -98,6 +109,7 @@ impl Refusal {
             Refusal::Note(NoteError::Subject) => "note-subject",
             Refusal::Note(NoteError::Audience) => "note-audience",
             Refusal::Note(NoteError::Signature) => "note-signature",
+            Refusal::NoteTime => "note-time",
             Refusal::NoteScope => "note-scope",
             Refusal::NotForAccount => "not-allowed",
             Refusal::KeyOwner => "key-owner",
@@ -163,7 +175,7 @@ pub fn check_id(version: &Version) -> Result<(), Refusal> {
 /// [`Refusal::AuthorNotAKey`].
 pub fn author_key(version: &Version) -> Result<PublicKey, Refusal> {
     let author = version.author().as_str().ok_or(Refusal::AuthorNotAKey)?;
-    PublicKey::parse(author).map_err(|_| Refusal::AuthorNotAKey)
+    PublicKey::parse_author(author).map_err(|_| Refusal::AuthorNotAKey)
 }
 
 /// 02 §3.3, 3: the author signed it. `key` is the author's, as [`author_key`]
@@ -200,7 +212,7 @@ pub fn check_body(version: &Version) -> Result<(), Refusal> {
 /// Gives the root, which without a note is the author (02 §9.3).
 ///
 /// # Errors
-/// [`Refusal::Note`], [`Refusal::NoteScope`].
+/// [`Refusal::Note`], [`Refusal::NoteTime`], [`Refusal::NoteScope`].
 pub fn check_note(version: &Version, author: &Did, space: ContentId) -> Result<Did, Refusal> {
     let Some(proof) = version.proof() else {
         return Ok(*author);
@@ -211,14 +223,17 @@ pub fn check_note(version: &Version, author: &Did, space: ContentId) -> Result<D
 }
 
 /// The second half of step 5, for a note that is known to check out for the
-/// version's author: it grants what the version does (01 §8).
+/// version's author: `createdAt` is a time (02 §9.3), and the note grants what
+/// the version does (01 §8).
 ///
 /// # Errors
-/// [`Refusal::NoteScope`].
+/// [`Refusal::NoteTime`], [`Refusal::NoteScope`].
 pub fn check_scope(version: &Version, note: &Note, space: ContentId) -> Result<(), Refusal> {
-    // A host can't tell an account's own spaces from others (01 §8).
-    match required_of(version, space, false) {
-        Some(required) if note.grants_all(&required) => Ok(()),
+    if !may_be_time(version.created_at()) {
+        return Err(Refusal::NoteTime);
+    }
+    match required_of_version(version, &note.root(), &space.to_string()) {
+        Ok(required) if required.iter().all(|required| note.grants(required)) => Ok(()),
         _ => Err(Refusal::NoteScope),
     }
 }
@@ -229,32 +244,17 @@ pub fn check_scope(version: &Version, note: &Note, space: ContentId) -> Result<(
 ///
 /// # Errors
 /// [`Refusal::NotForAccount`].
-pub fn check_scope_in_own_space(
-    version: &Version,
-    note: &Note,
-    space: ContentId,
-) -> Result<(), Refusal> {
-    if is_access_collection(&Text::from(version.collection())) {
+pub fn check_scope_in_own_space(version: &Version, note: &Note) -> Result<(), Refusal> {
+    if is_access_collection(&Text::from(version.collection()))
+        || note.grants(&required_for_account())
+    {
         return Ok(());
     }
-    match required_of(version, space, true) {
-        Some(required) if note.grants_all(&required) => Ok(()),
-        _ => Err(Refusal::NotForAccount),
-    }
+    Err(Refusal::NotForAccount)
 }
 
-fn required_of(version: &Version, space: ContentId, in_own_space: bool) -> Option<Vec<Required>> {
-    let asked = VersionAsked {
-        space: &space.to_string(),
-        collection: &Text::from(version.collection()),
-        key: version.key(),
-        is_delete: version.deleted(),
-        in_own_space,
-    };
-    required_of_version(asked).ok()
-}
-
-/// Step 6: a first version at an owned key is by its owner (02 §4.1).
+/// Step 6: a first version's key is shared or owned by `root`; in `sys.*` it
+/// has neither form (02 §4.1).
 ///
 /// # Errors
 /// [`Refusal::KeyOwner`].
@@ -262,8 +262,11 @@ pub fn check_owner(version: &Version, root: &Did) -> Result<(), Refusal> {
     if version.seq() > 0 {
         return Ok(());
     }
-    match owner_part(version.key()) {
-        Some(owner) if owner != hex40(&root.to_string()) => Err(Refusal::KeyOwner),
-        _ => Ok(()),
-    }
+    let (owner, is_shared) = (owner_part(version.key()), is_shared_key(version.key()));
+    let is_allowed = if has_rules(version.collection()) {
+        is_shared || owner == Some(&owner_of(&root.to_string()))
+    } else {
+        !is_shared && owner.is_none()
+    };
+    is_allowed.then_some(()).ok_or(Refusal::KeyOwner)
 }

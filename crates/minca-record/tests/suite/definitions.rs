@@ -14,7 +14,7 @@ use serde_json::Value as Case;
 fn definitions_are_valid_or_count_as_none() {
     let cases = section("records.json", "definitions");
     let cases = cases.as_array().unwrap();
-    assert_eq!(cases.len(), 27);
+    assert_eq!(cases.len(), 34);
     for case in cases {
         let read = read_definition(string(case, "key"), &read(&case["body"]));
         assert_eq!(read.is_ok(), case["valid"] == true, "{}", case["name"]);
@@ -43,13 +43,8 @@ fn one_per_derives_the_key_of_a_record() {
         let rules = Case::from_iter([("onePer", case["onePer"].clone())]);
         let parts = Rules::read(&read(&rules)).unwrap().one_per.unwrap();
         let key = match case["firstSpaceKey"].as_str() {
-            None => OnePerKey::public(),
-            Some(first) => {
-                let key = OnePerKey::of_first_space_key(&key_of(first));
-                let secret = key.secret().map(|secret| hex::encode(secret));
-                assert_eq!(secret.as_deref(), case["onePerSecret"].as_str());
-                key
-            }
+            None => OnePerKey::of_public_space(id(case, "space")),
+            Some(first) => OnePerKey::of_first_space_key(&key_of(first)),
         };
         let (body, links) = (read(&case["body"]), read(&case["links"]));
         let links = links_of(&links);

@@ -4,7 +4,7 @@
 use crate::support::{list, read, section, string};
 use minca_record::file_name::{decode_file_name, encode_file_name};
 use minca_record::files::ChunkList;
-use minca_record::record_key::{is_record_key, owner_part};
+use minca_record::record_key::{is_record_key, is_shared_key, owner_part};
 use minca_record::segment::{SegmentName, SegmentWriter, read_segment};
 use minca_record::time::item_timestamp;
 use minca_record::version::Version;
@@ -16,7 +16,7 @@ fn record_keys_and_their_owners() {
     let cases = section("records.json", "recordKeys");
     let (valid, invalid) = (list(&cases, "valid"), list(&cases, "invalid"));
     let owner = list(&cases, "owner");
-    assert_eq!((valid.len(), invalid.len(), owner.len()), (12, 8, 10));
+    assert_eq!((valid.len(), invalid.len(), owner.len()), (12, 8, 16));
     for key in valid {
         assert!(is_record_key(key.as_str().unwrap()), "{key}");
     }
@@ -24,6 +24,7 @@ fn record_keys_and_their_owners() {
         assert!(!is_record_key(key.as_str().unwrap()), "{key}");
     }
     for case in owner {
+        assert_eq!(case["shared"], is_shared_key(string(case, "key")), "{case}");
         let expected = case["owner"].as_str();
         assert_eq!(owner_part(string(case, "key")), expected, "{case}");
     }

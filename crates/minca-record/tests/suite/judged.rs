@@ -177,14 +177,18 @@ fn every_arriving_version_gets_its_answer() {
     let mut named = section("records.json", "versions");
     let named = named.as_array_mut().unwrap();
     let definitions = section("records.json", "definitionVersions");
-    assert_eq!(definitions.as_array().unwrap().len(), 7);
+    assert_eq!(definitions.as_array().unwrap().len(), 19);
     named.extend_from_slice(definitions.as_array().unwrap());
 
     let judged = section("records.json", "judged");
     let cases = list(&judged, "cases");
-    assert_eq!(cases.len(), 160);
+    assert_eq!(cases.len(), 239);
     let mut wrong = Vec::new();
     for case in cases {
+        // These need the access replay, so the engine's tests cover them.
+        if case["reason"] == "one-per-key" || string(case, "name").contains("rival") {
+            continue;
+        }
         let host = Host {
             space: match string(case, "space") {
                 "public" => public.clone(),

@@ -23,6 +23,7 @@ mod sealing;
 mod shape_limits;
 mod signed;
 mod support;
+mod upstream;
 mod urls;
 mod version_properties;
 mod versions;

@@ -3,17 +3,30 @@
 use crate::support::{list, our_object, read, section, string};
 use minca_record::did::Did;
 use minca_record::hex;
-use minca_record::json::{Object, Text, Value};
+use minca_record::json::{Object, Value};
 use minca_record::note::{NOTE_TYPE, Note, NoteError, UnverifiedNote, sign_note};
 use minca_record::required::{
-    Required, VersionAsked, is_access_collection, required_of_version, required_to_invite,
+    Required, is_access_collection, required_for_account, required_of_version, required_to_invite,
     required_to_read,
 };
 use minca_record::signing::SigningKey;
+use minca_record::version::{Refusal, Version, check_scope};
 use serde_json::json;
 
 fn did(of: &serde_json::Value, name: &str) -> Did {
     Did::parse(string(of, name)).unwrap()
+}
+
+/// A well-formed version with these members replaced. Its signature is not valid.
+fn version_with(members: &serde_json::Value) -> Version {
+    let mut version = our_object(&section("records.json", "versions")[0]["stub"]);
+    for (name, value) in members.as_object().unwrap() {
+        version.insert(name.as_str(), read(value));
+    }
+    if version.contains("deleted") {
+        version.remove("bodyHash");
+    }
+    Version::shape(version.into()).unwrap()
 }
 
 fn person(name: &str) -> SigningKey {
@@ -31,14 +44,18 @@ fn person(name: &str) -> SigningKey {
 fn good_notes_give_their_root_their_grants_and_their_times() {
     let cases = section("identity.json", "notes");
     let cases = list(&cases, "valid");
-    assert_eq!(cases.len(), 18);
+    assert_eq!(cases.len(), 21);
     let (mut grants, mut times) = (0, 0);
     for case in cases {
         let note = Note::check(&read(&case["note"]), &did(case, "author")).unwrap();
         assert_eq!(note.root(), did(case, "root"), "{}", string(case, "name"));
         assert_eq!(note.audience(), did(case, "author"));
         for asked in list(case, "grants") {
-            let granted = note.grants(string(asked, "cmd"), &our_object(&asked["args"]));
+            let granted = note.grants(&Required {
+                command: string(asked, "cmd"),
+                space: asked["inSpace"].as_str(),
+                arguments: our_object(&asked["args"]),
+            });
             assert_eq!(
                 granted,
                 asked["grants"].as_bool().unwrap(),
@@ -58,7 +75,7 @@ fn good_notes_give_their_root_their_grants_and_their_times() {
             times += 1;
         }
     }
-    assert_eq!((grants, times), (32, 20));
+    assert_eq!((grants, times), (44, 13));
 }
 
 #[test]
@@ -68,9 +85,7 @@ fn signing_a_payload_of_the_vectors_gives_its_note() {
     let mut signed = 0;
     for case in list(&cases, "valid") {
         let note = read(&case["note"]);
-        if string(case, "name").contains("the other s")
-            || string(case, "root") != alice.did().to_string()
-        {
+        if string(case, "root") != alice.did().to_string() {
             continue;
         }
         let payload = our_object(&case["note"]["payload"]);
@@ -83,14 +98,14 @@ fn signing_a_payload_of_the_vectors_gives_its_note() {
         assert_eq!(String::from_utf8(by_text.canonical()).unwrap(), text);
         signed += 1;
     }
-    assert_eq!(signed, 15);
+    assert_eq!(signed, 19);
 }
 
 #[test]
 fn bad_notes_fail_at_the_step_of_the_vectors() {
     let cases = section("identity.json", "notes");
     let cases = list(&cases, "invalid");
-    assert_eq!(cases.len(), 61);
+    assert_eq!(cases.len(), 73);
     for case in cases {
         let note = read(&case["note"]);
         let failure = Note::check(&note, &did(case, "author")).unwrap_err();
@@ -124,11 +139,11 @@ fn a_note_is_taken_up_to_its_size() {
         let size = note.canonical().len();
         match case["fails"].as_str() {
             None => {
-                assert_eq!(size, 65_536);
+                assert_eq!(size, 16_384);
                 assert!(Note::check(&note, &author).is_ok());
             }
             Some(step) => {
-                assert_eq!((size, step), (65_537, "shape"));
+                assert_eq!((size, step), (16_385, "shape"));
                 assert!(matches!(
                     Note::check(&note, &author),
                     Err(NoteError::Shape(_))
@@ -151,6 +166,8 @@ fn a_note_is_taken_up_to_each_members_limit() {
             ("nonce", "n".into()),
         ]);
         payload.insert("pol", vec![]);
+        payload.insert("nbf", 0u32);
+        payload.insert("exp", 1u32);
         payload.insert(name, value);
         Note::check(&sign_note(payload, &alice), &laptop).is_ok()
     };
@@ -164,9 +181,13 @@ fn a_note_is_taken_up_to_each_members_limit() {
     assert!(check("nonce", "a".repeat(64).into()));
     assert!(!check("nonce", "a".repeat(65).into()));
     assert!(!check("nonce", "".into()));
-    assert!(check("cmd", format!("/{}", "a".repeat(199)).into()));
-    assert!(!check("cmd", format!("/{}", "a".repeat(200)).into()));
+    assert!(check("cmd", format!("/{}", "a".repeat(255)).into()));
+    assert!(!check("cmd", format!("/{}", "a".repeat(256)).into()));
     assert!(check("meta", Object::new().into()));
+    let nested =
+        |levels| (0..levels).fold(Value::Null, |inner, _| Object::from([("a", inner)]).into());
+    assert!(check("meta", nested(32)));
+    assert!(!check("meta", nested(33)));
     assert!(!check("other", Value::Null));
 }
 
@@ -183,6 +204,8 @@ fn a_note_shown_by_its_own_issuer_or_another_key_is_not_for_it() {
         ("nonce", "n".into()),
     ]);
     payload.insert("pol", vec![]);
+    payload.insert("nbf", 0u32);
+    payload.insert("exp", 1u32);
     let note = sign_note(payload, &alice);
     assert!(Note::check(&note, &laptop).is_ok());
     assert_eq!(Note::check(&note, &alice.did()), Err(NoteError::Audience));
@@ -193,17 +216,14 @@ fn a_note_shown_by_its_own_issuer_or_another_key_is_not_for_it() {
 fn versions_need_what_the_vectors_say() {
     let cases = section("identity.json", "required");
     let cases = cases.as_array().unwrap();
-    assert_eq!(cases.len(), 11);
+    assert_eq!(cases.len(), 20);
     for case in cases {
         let version = &case["version"];
-        let required = required_of_version(VersionAsked {
-            space: string(version, "space"),
-            collection: &string(version, "collection").into(),
-            key: string(version, "key"),
-            is_delete: version.get("deleted").is_some(),
-            in_own_space: case["accountsOwnSpace"].as_bool().unwrap(),
-        })
-        .unwrap();
+        let (root, space) = (did(case, "root"), string(version, "space"));
+        let mut required = required_of_version(&version_with(version), &root, space).unwrap();
+        if case["accountsOwnSpace"] == true {
+            required.push(required_for_account());
+        }
         let found: Vec<_> = required
             .iter()
             .map(|one| (one.command, one.arguments.clone()))
@@ -218,15 +238,12 @@ fn versions_need_what_the_vectors_say() {
 
 #[test]
 fn a_key_without_its_prefix_defines_nothing() {
-    for key in ["app.chess", "collection", "Collection:x", "k1", ""] {
-        let asked = VersionAsked {
-            space: "bspace",
-            collection: &"sys.collection".into(),
-            key,
-            is_delete: false,
-            in_own_space: false,
-        };
-        assert!(required_of_version(asked).is_err(), "{key}");
+    for key in ["app.chess", "collection", "k1"] {
+        let version = version_with(&json!({"collection": "sys.collection", "key": key}));
+        assert!(
+            required_of_version(&version, &person("alice").did(), "b").is_err(),
+            "{key}"
+        );
     }
 }
 
@@ -246,21 +263,9 @@ fn every_access_collection_asks_to_change_access_or_to_define() {
         "sys.succeed",
     ];
     for name in names {
-        let collection = Text::from(name);
-        assert!(is_access_collection(&collection));
-        for is_delete in [false, true] {
-            let asked = VersionAsked {
-                space: "b",
-                collection: &collection,
-                key: "k",
-                is_delete,
-                in_own_space: false,
-            };
-            assert_eq!(
-                required_of_version(asked).unwrap()[0].command,
-                "/access/change"
-            );
-        }
+        let version = version_with(&json!({"collection": name}));
+        let required = required_of_version(&version, &person("alice").did(), "b").unwrap();
+        assert_eq!(required[1].command, "/access/change");
     }
     assert!(is_access_collection(&"sys.collection".into()));
     for name in [
@@ -288,7 +293,28 @@ fn inviting_and_reading_need_what_the_text_says() {
         read,
         Required {
             command: "/record/read",
+            space: Some("b1"),
             arguments: our_object(&json!({ "space": "b1" }))
         }
     );
+}
+
+#[test]
+fn created_at_under_a_note_is_refused_only_if_no_client_parses_it() {
+    let case = &section("identity.json", "notes")["valid"][0];
+    let note = Note::check(&read(&case["note"]), &did(case, "author")).unwrap();
+    let check = |created_at| {
+        let version = version_with(&json!({"createdAt": created_at}));
+        check_scope(&version, &note, version.space().unwrap())
+    };
+    for time in [
+        "Sep 26 2026",
+        "2026-09-26T12:00:00.123456Z",
+        "2026-02-30T12:00Z",
+    ] {
+        assert_eq!(check(time), Ok(()), "{time}");
+    }
+    for text in ["", "now", "2026-13-01T00:00Z", "2026-01-01T25:00Z"] {
+        assert_eq!(check(text), Err(Refusal::NoteTime), "{text}");
+    }
 }

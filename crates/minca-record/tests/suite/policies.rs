@@ -12,7 +12,7 @@ fn command_paths_are_those_of_the_vectors() {
     let cases = section("identity.json", "commands");
     assert_eq!(
         (list(&cases, "valid").len(), list(&cases, "invalid").len()),
-        (9, 15)
+        (11, 20)
     );
     let is_path = |value: &serde_json::Value| read(value).as_text().is_some_and(is_command);
     for case in list(&cases, "valid") {
@@ -20,24 +20,6 @@ fn command_paths_are_those_of_the_vectors() {
     }
     for case in list(&cases, "invalid") {
         assert!(!is_path(case), "{case}");
-    }
-}
-
-#[test]
-fn command_paths_are_counted_in_code_points() {
-    let path = |character: &str, count: usize| Text::from(format!("/{}", character.repeat(count)));
-    assert!(is_command(&path("😀", 199)));
-    assert!(!is_command(&path("😀", 200)));
-    assert!(is_command(&path("é", 199)));
-    assert!(!is_command(&path("é", 200)));
-    for byte in (0..0x20).chain([b' ', 0x7F, b'A', b'Z']) {
-        assert!(
-            !is_command(&path(&char::from(byte).to_string(), 1)),
-            "{byte:#04x}"
-        );
-    }
-    for character in ["@", "[", "!", "~", "\u{80}", "À"] {
-        assert!(is_command(&path(character, 1)), "{character}");
     }
 }
 
@@ -59,7 +41,7 @@ fn selectors_find_what_the_vectors_say() {
             list(&cases, "select").len(),
             list(&cases, "illFormed").len()
         ),
-        (50, 31)
+        (88, 25)
     );
     let data = our_object(&cases["data"]);
     for case in list(&cases, "select") {
@@ -83,24 +65,11 @@ fn selectors_find_what_the_vectors_say() {
 }
 
 #[test]
-fn integers_in_selectors_are_below_2_to_the_53() {
-    for selector in [
-        ".[9007199254740991]",
-        ".[-9007199254740991:9007199254740991]",
-        ".[0]",
-        ".[:0]",
-    ] {
-        assert!(Selector::read(selector).is_ok(), "{selector}");
-    }
-    for selector in [
-        ".[9007199254740992]",
-        ".[-9007199254740992]",
-        ".[99999999999999999999999]",
-        ".[-]",
-        ".[00]",
-    ] {
-        assert!(Selector::read(selector).is_err(), "{selector}");
-    }
+fn a_quoted_name_may_hold_a_lone_surrogate() {
+    let parse = |text: &str| minca_record::json::read(text.as_bytes(), 4).unwrap();
+    let policy = Policy::read(&parse(r#"[["==", ".[\"\ud800\"]", 1]]"#)).unwrap();
+    assert!(policy.holds(parse(r#"{"\ud800": 1}"#).as_object().unwrap()));
+    assert!(Policy::read(&parse(r#"[["==", ".\ud800", 1]]"#)).is_err());
 }
 
 #[test]
@@ -126,7 +95,7 @@ fn policies_are_well_formed_as_the_vectors_say() {
             list(&cases, "wellFormed").len(),
             list(&cases, "illFormed").len()
         ),
-        (11, 25)
+        (13, 27)
     );
     for case in list(&cases, "wellFormed") {
         assert!(Policy::read(&read(case)).is_ok(), "{case}");
@@ -140,7 +109,7 @@ fn policies_are_well_formed_as_the_vectors_say() {
 fn policies_are_taken_up_to_their_limits() {
     let cases = section("identity.json", "policies");
     let cases = list(&cases["limits"], "cases");
-    assert_eq!(cases.len(), 5);
+    assert_eq!(cases.len(), 7);
     for case in cases {
         let leaf = json!(["==", ".a", 1]);
         let (statement, refusal) = match (case.get("nested"), case.get("many")) {
@@ -166,7 +135,7 @@ fn policies_are_taken_up_to_their_limits() {
 #[test]
 fn statements_come_to_what_the_vectors_say() {
     let cases = section("identity.json", "policies");
-    assert_eq!(list(&cases, "cases").len(), 63);
+    assert_eq!(list(&cases, "cases").len(), 67);
     let mut unread = 0;
     for case in list(&cases, "cases") {
         let policy = Policy::read(&read(&case["policy"])).unwrap();

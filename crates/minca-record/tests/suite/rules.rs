@@ -152,8 +152,8 @@ fn fixed_fields_are_compared_where_both_bodies_can_be_read() {
             Ok(())
         );
     }
-    // A sealed body is read in a public space, and by nobody blind.
-    assert_eq!(with(&public(), sealed(), &first), Err(RuleRefusal::Fixed));
+    // A sealed body is unreadable in a public space too.
+    assert_eq!(with(&public(), sealed(), &first), Ok(()));
     assert_eq!(with(&Sight::Blind, sealed(), &first), Ok(()));
 }
 
@@ -215,9 +215,9 @@ fn a_definition_counts_when_it_can_be_read() {
         ];
         assert!(!counts(&sight, &delete));
     }
-    // The members that make a body a sealed one make it no less a definition in the clear.
+    // `sealed` and `keyId` make a body unreadable whatever else it has.
     let both = json!({"name": "app.a", "version": 1, "schema": {}, "sealed": "AQ", "keyId": "x"});
-    assert!(counts(&public(), &[("body", both.clone())]));
+    assert!(!counts(&public(), &[("body", both.clone())]));
     assert!(!counts(&Sight::Blind, &[("body", both)]));
 }
 
@@ -230,4 +230,21 @@ fn a_collection_has_at_most_8_topics() {
     };
     assert_eq!(with(8), Ok(8));
     assert!(with(9).is_err());
+}
+
+#[test]
+fn malformed_tags_are_judged_as_clients_judge_them() {
+    for (tags, without_topics, with_topics) in [
+        (json!(null), true, true),
+        (json!(""), true, true),
+        (json!(7), true, false),
+        (json!("x"), false, false),
+        (json!([7]), false, false),
+    ] {
+        let version = version(&[("tags", tags.clone())]);
+        let passes =
+            |topics| judge(&public(), &definition(json!({}), topics), &version, None).is_ok();
+        assert_eq!(passes(json!([])), without_topics, "{tags}");
+        assert_eq!(passes(json!(["unset"])), with_topics, "{tags}");
+    }
 }

@@ -174,7 +174,7 @@ fn key_agreement_is_that_of_the_vectors() {
     let boxed = &case["box"];
     let (label, bound) = (string(boxed, "label"), our_object(&boxed["bound"]));
     assert_eq!(
-        hex::encode(&additional_data(label, &bound)),
+        hex::encode(&envelope::context(label, &bound)),
         string(boxed, "info")
     );
     let ephemeral = AgreementKey::from_scalar(&bytes(boxed, "ephemeralD")).unwrap();

@@ -45,33 +45,12 @@ type Limit = (&'static str, Value, Value, &'static str);
 fn every_limit_takes_what_is_inside_and_refuses_what_is_outside() {
     let link = json!({"rel": "about", "to": "x"});
     let link_with = |rel: &str, to: &str| json!([{"rel": rel, "to": to}]);
-    let tag = "AAAAAAAAAAAAAAAAAAAA-_";
     let limits: Vec<Limit> = vec![
-        ("collection", "c".into(), "".into(), "bad-collection"),
-        (
-            "collection",
-            "é".repeat(128).into(),
-            "é".repeat(129).into(),
-            "bad-collection",
-        ),
-        (
-            "collection",
-            "😀".repeat(64).into(),
-            format!("{}a", "😀".repeat(64)).into(),
-            "bad-collection",
-        ),
-        ("collection", "a b".into(), "a\tb".into(), "bad-collection"),
-        (
-            "collection",
-            "a\u{80}".into(),
-            "a\u{7f}".into(),
-            "bad-collection",
-        ),
-        ("createdAt", "x".into(), "".into(), "bad-created-at"),
+        ("collection", "\0".into(), json!(1), "bad-collection"),
         (
             "createdAt",
-            "x".repeat(64).into(),
-            "x".repeat(65).into(),
+            "x".repeat(100).into(),
+            json!(1),
             "bad-created-at",
         ),
         (
@@ -81,7 +60,7 @@ fn every_limit_takes_what_is_inside_and_refuses_what_is_outside() {
             "bad-key",
         ),
         ("seen", many(64, id("a")), many(65, id("a")), "bad-seen"),
-        ("seen", json!([]), json!(["x"]), "bad-seen"),
+        ("seen", json!(["x"]), json!([""]), "bad-seen"),
         ("bodyHash", "x".into(), "".into(), "bad-body"),
         (
             "bodyHash",
@@ -102,20 +81,6 @@ fn every_limit_takes_what_is_inside_and_refuses_what_is_outside() {
             link_with("r", &"k".repeat(129)),
             "bad-links",
         ),
-        (
-            "tags",
-            many(64, tag.into()),
-            many(65, tag.into()),
-            "bad-tags",
-        ),
-        ("tags", json!([]), json!([&tag[1..]]), "bad-tags"),
-        ("tags", json!([tag]), json!([format!("{tag}A")]), "bad-tags"),
-        (
-            "tags",
-            json!([tag]),
-            json!([tag.replace('-', "+")]),
-            "bad-tags",
-        ),
         ("deleted", "absent".into(), json!(false), "bad-flag"),
         ("retain", json!(true), json!(1), "bad-flag"),
         ("log", json!({"n": 0}), json!({"n": -1}), "bad-log"),
@@ -127,7 +92,7 @@ fn every_limit_takes_what_is_inside_and_refuses_what_is_outside() {
         ),
         (
             "log",
-            json!({"n": 0, "more": null}),
+            json!({"n": 0}),
             json!({"n": 0, "prev": null}),
             "bad-log",
         ),
@@ -201,7 +166,6 @@ fn the_first_check_that_fails_gives_the_reason() {
         "retain",
         "bodyHash",
         "links",
-        "tags",
         "log",
         "proof",
         "signature",
@@ -220,7 +184,6 @@ fn the_first_check_that_fails_gives_the_reason() {
         "bad-flag",
         "bad-body",
         "bad-links",
-        "bad-tags",
         "bad-log",
         "bad-proof",
         "bad-signature-form",

@@ -30,7 +30,7 @@ fn signatures_verify_whichever_half_s_is_in() {
 fn loose_versions_are_valid_or_not() {
     let cases = section("records.json", "loose");
     let cases = cases.as_array().unwrap();
-    assert_eq!(cases.len(), 13);
+    assert_eq!(cases.len(), 22);
     for case in cases {
         let version = read(&case["version"]);
         // One of them is judged as it arrives in a space's sync.
@@ -42,7 +42,7 @@ fn loose_versions_are_valid_or_not() {
                 checked.err().map(|refusal| refusal.reason()),
             )
         } else {
-            let checked = Loose::check(version);
+            let checked = Loose::check(version, case["nowSeconds"].as_u64().unwrap());
             (
                 checked.is_ok(),
                 checked.err().map(|refusal| refusal.reason()),
@@ -64,14 +64,20 @@ fn a_loose_version_speaks_for_its_root() {
             .find(|case| case["name"] == name);
         case.unwrap()["version"].clone()
     };
-    let alone = Loose::check(read(&case("an invitation"))).unwrap();
+    let alone = Loose::check(read(&case("an invitation")), u64::MAX).unwrap();
     assert_eq!(alone.root(), alone.author());
     assert!(alone.note().is_none());
     assert_eq!(alone.collection(), minca_record::loose::INVITATIONS);
     assert!(alone.body().as_object().is_some());
 
+    let version = case("author an uncompressed point");
+    let root = Loose::check(read(&version), u64::MAX).unwrap().root();
+    assert_eq!(root.to_string(), string(&version, "author"));
+    assert_eq!(root.point(), alone.root().point());
+    assert_ne!(root, alone.root());
+
     let version = case("under a note in time");
-    let under_a_note = Loose::check(read(&version)).unwrap();
+    let under_a_note = Loose::check(read(&version), u64::MAX).unwrap();
     let issuer = string(&version["proof"]["payload"], "iss");
     assert_eq!(under_a_note.root().to_string(), issuer);
     assert_eq!(
@@ -84,7 +90,7 @@ fn a_loose_version_speaks_for_its_root() {
 fn two_versions_prove_a_fork_a_break_or_nothing() {
     let cases = section("records.json", "forks");
     let cases = cases.as_array().unwrap();
-    assert_eq!(cases.len(), 15);
+    assert_eq!(cases.len(), 16);
     for case in cases {
         let (a, b) = (read(&case["a"]), read(&case["b"]));
         match judge_pair(&a, &b, id(case, "space")) {

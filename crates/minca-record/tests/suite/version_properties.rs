@@ -4,10 +4,11 @@ use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::derive::identity_key;
 use minca_record::json::{self, MESSAGE_DEPTH, Object, Text, Value};
+use minca_record::record_key::owned_key;
 use minca_record::signing::SigningKey;
 use minca_record::time::{is_iso_string, item_timestamp, parse_date_time};
 use minca_record::version::{
-    ChainRefusal, Held, Missing, Parts, Refusal, Version, check, follows, join,
+    ChainRefusal, Held, MAX_VERSION_BYTES, Missing, Parts, Refusal, Version, check, follows, join,
 };
 use proptest::prelude::*;
 
@@ -75,7 +76,7 @@ fn versions() -> impl Strategy<Value = Object> {
                 ("collection", Value::from("app.todo.item")),
                 ("space", Value::from(space().to_string())),
                 ("createdAt", Value::from("2026-09-26T12:00:00.000Z")),
-                ("key", Value::from("k3x9q2abcd")),
+                ("key", owned_key(&author().did().to_string(), "a").into()),
                 ("seq", Value::from(seq)),
                 ("log", Value::from(Object::from([("n", 0u32)]))),
             ] {
@@ -142,18 +143,6 @@ proptest! {
     }
 
     #[test]
-    fn the_size_that_is_checked_is_that_of_the_canonical_form(object in versions(), letters in 0usize..40) {
-        // Just around the limit, whatever else the version holds.
-        let mut object = object;
-        object.insert("padding", "");
-        let room = 1_048_576usize.saturating_sub(object.canonical().len()) + letters;
-        object.insert("padding", "a".repeat(room.saturating_sub(20)));
-        let size = object.canonical().len();
-        let is_too_large = Version::shape(object.into()).is_err_and(|error| error.reason() == "too-large");
-        prop_assert_eq!(is_too_large, size > 1_048_576);
-    }
-
-    #[test]
     fn a_signed_version_passes_and_a_changed_one_does_not(
         object in versions().prop_filter("no note", |version| !version.contains("proof")),
         change in (texts(), values()),
@@ -206,7 +195,7 @@ proptest! {
     #[test]
     fn any_value_is_judged_without_a_panic(value in values(), object in versions(), name in texts()) {
         let _ = check(value.clone(), space());
-        let _ = minca_record::loose::Loose::check(value.clone());
+        let _ = minca_record::loose::Loose::check(value.clone(), 0);
         let _ = minca_record::constitution::Constitution::check(value.clone());
         let _ = minca_record::definition::read_definition("collection:a.b", &value);
         let mut object = object;
@@ -397,5 +386,22 @@ proptest! {
     #[test]
     fn any_text_has_a_timestamp(text in "[-+0-9TZ:. é]{0,30}") {
         let _ = item_timestamp(&text);
+    }
+}
+
+proptest! {
+    // Each case serializes 15 MiB.
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
+    #[test]
+    fn the_size_that_is_checked_is_that_of_the_canonical_form(object in versions(), letters in 0usize..40) {
+        // Just around the limit, whatever else the version holds.
+        let mut object = object;
+        object.insert("padding", "");
+        let room = MAX_VERSION_BYTES.saturating_sub(object.canonical().len()) + letters;
+        object.insert("padding", "a".repeat(room.saturating_sub(20)));
+        let size = object.canonical().len();
+        let is_too_large = Version::shape(object.into()).is_err_and(|error| error.reason() == "too-large");
+        prop_assert_eq!(is_too_large, size > MAX_VERSION_BYTES);
     }
 }

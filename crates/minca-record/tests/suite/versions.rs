@@ -81,7 +81,7 @@ fn sized(template: &serde_json::Value, letters: usize) -> Value {
 }
 
 #[test]
-fn a_version_of_a_mebibyte_has_a_good_shape_and_one_byte_more_has_not() {
+fn a_version_of_15_mebibytes_has_a_good_shape_and_one_byte_more_has_not() {
     let sizes = section("records.json", "sizes");
     let cases = list(&sizes, "cases");
     assert_eq!(cases.len(), 2);
@@ -96,7 +96,7 @@ fn a_version_of_a_mebibyte_has_a_good_shape_and_one_byte_more_has_not() {
 }
 
 #[test]
-fn a_version_64_deep_has_a_good_shape_and_one_deeper_has_not() {
+fn a_version_120_deep_has_a_good_shape_and_one_deeper_has_not() {
     let cases = section("records.json", "depths");
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 2);

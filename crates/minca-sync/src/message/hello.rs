@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use minca_record::{
     hex,
     json::{Object, Text, Value},
-    version::MAX_COLLECTION,
 };
 
 use super::NotTaken;
@@ -14,8 +13,7 @@ use crate::sum::FINGERPRINT_BYTES;
 /// Collections one hello may name, in `sums` and in `holds` (05 §4).
 pub const MAX_HELLO_COLLECTIONS: usize = 1000;
 
-/// A peer's hello. Names that no collection can have are left out: too long ones, and such
-/// with lone surrogates.
+/// A peer's hello. Names with lone surrogates, which no collection can have, are left out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
     /// The collections the peer holds.
@@ -84,8 +82,7 @@ impl Hello {
 
 /// A name as it is kept; `None` where no collection can have it (02 §10).
 fn collection(name: &Text) -> Option<Box<str>> {
-    let is_short = name.utf16_len() <= MAX_COLLECTION;
-    name.as_str().filter(|_| is_short).map(Box::from)
+    name.as_str().map(Box::from)
 }
 
 fn fingerprint(sum: &Value) -> Option<[u8; FINGERPRINT_BYTES]> {

@@ -210,17 +210,17 @@ fn a_hello_names_at_most_1000_collections() {
 }
 
 #[test]
-fn names_longer_than_any_collections_are_passed_over() {
-    let (longest, too_long) = ("é".repeat(128), "a".repeat(129));
-    let names = [longest.as_str(), too_long.as_str()];
+fn a_hello_carries_any_collection_name() {
+    let long = "é".repeat(10_000);
+    let names = ["", "a\0b", &long];
     let holds = Holds::Only(names.into_iter().map(Box::from).collect());
     let sums = names.map(|name| (name, [0; 16]));
     let Message::Hello(hello) = written(|out| write_hello(out, &holds, sums, false)) else {
         panic!("no hello");
     };
     let kept: Vec<&str> = hello.sums.keys().map(|name| &**name).collect();
-    assert_eq!(kept, [&longest]);
-    assert!(hello.holds.includes(&longest) && !hello.holds.includes(&too_long));
+    assert_eq!(kept, names);
+    assert_eq!(hello.holds, holds);
 }
 
 #[test]

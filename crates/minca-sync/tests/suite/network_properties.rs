@@ -278,6 +278,7 @@ fn a_note_lets_read_where_its_command_and_policy_do() {
             ("cmd", command.into()),
             ("pol", policy),
             ("nonce", "AAECAwQFBgcICQoL".into()),
+            ("nbf", 0u32.into()),
             ("exp", 100u32.into()),
         ]);
         let payload = Object::from([("note", sign_note(payload, &account))]);

@@ -15,7 +15,7 @@ use minca_sync::{
     peer_state::{Membership, Peer, PeerState, Shown, peer_state},
     relay::{ROOM_LABEL, mail_id, room, turn_credential, turn_username},
     request::Target,
-    who::{MAX_WHO_NOTE_BYTES, shown_note},
+    who::{lets_read, shown_note},
 };
 use serde_json::Value;
 
@@ -121,20 +121,23 @@ fn every_data_message_is_taken_as_given() {
 #[test]
 fn every_note_shows_the_account_given() {
     let mut longest = 0;
-    for case in cases(&file("network.json"), "whoCases", 12) {
+    for case in cases(&file("network.json"), "whoCases", 18) {
         let payload = json::read(case["payload"].to_string().as_bytes(), MESSAGE_DEPTH).unwrap();
         let now = case["nowSeconds"].as_u64().unwrap();
         let shown = shown_note(&payload, &did(&case["session"]), now);
         let account = case["account"]
             .as_str()
             .map(|account| Did::parse(account).unwrap());
+        for (space, expected) in case["letsRead"].as_object().into_iter().flatten() {
+            assert_eq!(*expected, lets_read(shown.as_ref().unwrap(), space));
+        }
         assert_eq!(shown.map(|note| note.root()), account, "{}", case["why"]);
         if account.is_some() {
             let note = payload.as_object().unwrap().get("note").unwrap();
             longest = longest.max(note.canonical().len());
         }
     }
-    assert_eq!(longest, MAX_WHO_NOTE_BYTES);
+    assert_eq!(longest, minca_record::note::GREATEST_NOTE);
 }
 
 struct Given<'a>(&'a Value);

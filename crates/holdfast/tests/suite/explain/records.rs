@@ -5,6 +5,7 @@ use member::access;
 use member::replica::Write;
 use minca_record::content_id::ContentId;
 use minca_record::definition::KeyPart;
+use minca_record::hash::hex40;
 use minca_record::json::{Object, Value};
 use minca_record::one_per::{OnePerKey, derived_key};
 use minca_record::record_key::owned_key;
@@ -248,7 +249,14 @@ fn first_versions_under_one_per_are_retained_and_at_the_derived_key() {
     let parts = [KeyPart::Author, KeyPart::Field("kind".into())];
     let body = note().body.unwrap();
     let root = story.account(ALICE);
-    let key = derived_key(&OnePerKey::public(), "app.note", &parts, &root, &body, &[]);
+    let key = derived_key(
+        &OnePerKey::of_public_space(story.space.id()),
+        "app.note",
+        &parts,
+        &root,
+        &body,
+        &[],
+    );
     let there = story.write(ALICE, &[defined], Write { key, ..kept });
     assert_ruled(&story.tell(there), "stands", "03 §5.1.6", None);
 }
@@ -324,7 +332,7 @@ fn records_of_the_protocol_ask_for_membership_alone() {
     let bob = story.assign(ALICE, &[], BOB, "mod");
     let profile = |story: &Story| Write {
         collection: "sys.profile".to_owned(),
-        key: Some(owned_key(&story.account(BOB), "profile")),
+        key: Some(format!("profile:{}", hex40(&story.account(BOB)))),
         ..note()
     };
     let write = profile(&story);

@@ -182,7 +182,8 @@ fn keep_invite(
     let key = carry.space().current_key().cloned();
     let key = key.context("this device lacks the key of its own carry space")?;
     let known = carry_invite(registry, &id).filter(|invite| {
-        let invitation = Invite::parse(invite).and_then(check_invitation);
+        let invitation =
+            Invite::parse(invite).and_then(|invite| check_invitation(invite, now.seconds()));
         invitation.is_ok_and(|invitation| invitation.key.as_ref() == Some(&key))
     });
     if let Some(known) = known {

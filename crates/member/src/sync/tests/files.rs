@@ -38,11 +38,15 @@ fn with_stored(stored: &[u8]) -> ([Replica; 2], Wires, NamedFile) {
     (pair, wires, named)
 }
 
+fn own_key(replica: &Replica, name: &str) -> String {
+    minca_record::record_key::owned_key(&replica.device().account().did().to_string(), name)
+}
+
 /// Writes a version that names a file.
 fn name(by: &mut Replica, key: &str, named: NamedFile) {
     let write = Write {
         collection: NOTES.to_owned(),
-        key: Some(key.to_owned()),
+        key: Some(own_key(by, key)),
         body: Some(text("names a file")),
         files: vec![entry(&named)],
         ..Write::default()
@@ -224,6 +228,7 @@ fn a_file_goes_with_the_last_body_that_names_it() {
     wires.run(&mut pair);
     fetch(&mut pair, &mut wires, named).unwrap();
     for (key, is_kept) in [("k", true), ("other", false)] {
+        let key = &own_key(&pair[0], key);
         let edit = pair[0].edit(key, text("names none"), at(2)).unwrap();
         let effects = pair[0].push(&edit);
         wires.carry_out(0, effects);
@@ -242,7 +247,8 @@ fn a_file_no_longer_named_is_fetched_no_further() {
         wires.deliver(&mut pair, 0);
         wires.deliver(&mut pair, 1);
     }
-    let delete = pair[0].delete("k", at(2)).unwrap();
+    let key = own_key(&pair[0], "k");
+    let delete = pair[0].delete(&key, at(2)).unwrap();
     let effects = pair[0].push(&delete);
     wires.carry_out(0, effects);
     wires.run(&mut pair);

@@ -574,3 +574,10 @@ proptest! {
         prop_assert!(!wires.events.iter().any(was_refused));
     }
 }
+
+#[test]
+fn a_device_does_not_start_a_record_at_a_key_it_does_not_own() {
+    let [mut writer, _] = two_devices(Visibility::Public);
+    let written = writer.settle("app.note", "unowned", Some(text("a")), at(1));
+    assert!(matches!(written, Err(crate::replica::WriteError::Key(_))));
+}

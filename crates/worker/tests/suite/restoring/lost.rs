@@ -53,10 +53,10 @@ pub(crate) async fn lose_a_database_of(guests: u64, notes: usize) -> (tempfile::
     let joins = founder.assign(&key(2).did(), "guest", true, &seen);
     seen = vec![id_of(&joins)];
     versions.push(joins);
-    let owner = minca_record::hash::hex40(&key(2).did().to_string());
+    let owner = minca_record::record_key::owner_of(&key(2).did().to_string());
     for number in 0..notes {
         versions.push(member.write_with(&Draft::first("", "one"), |version| {
-            version.insert("key", format!("{owner}:{number}"));
+            version.insert("key", format!("{owner}.{number}"));
             version.insert("seen", vec![seen[0].to_string().into()]);
         }));
     }
