@@ -71,10 +71,13 @@ CREATE TABLE collections (
     items      bigint  NOT NULL,
     collection integer NOT NULL,
     sum        bytea   NOT NULL CHECK (octet_length(sum) = 32),
+    -- With NUL and backslash escaped as in a bytea literal: text cannot hold NUL.
     name       text COLLATE "C" NOT NULL,
-    PRIMARY KEY (space, collection),
-    UNIQUE (space, name)
+    PRIMARY KEY (space, collection)
 ) WITH (fillfactor = 70);
+
+-- By digest, because a name may be longer than an index row.
+CREATE UNIQUE INDEX collections_by_name ON collections (space, sha256(name::bytea));
 
 -- Runs of neighbouring items of a collection, with count and sum.
 CREATE TABLE runs (

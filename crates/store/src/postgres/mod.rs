@@ -7,6 +7,7 @@
 mod attaching;
 mod audit;
 mod behind;
+mod collection_name;
 mod commit;
 mod compacting;
 mod deleting;

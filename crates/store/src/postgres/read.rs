@@ -12,6 +12,7 @@ use minca_sync::message::is_system;
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
+use super::collection_name::unescape;
 use super::error::failed;
 use super::pool::Pool;
 use crate::codec::{count, id, optional_id, sum, to_limit};
@@ -40,7 +41,7 @@ const OPEN: &str = "WITH here AS (
     UNION ALL
     SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, NULL, NULL, NULL, NULL, NULL
     FROM here CROSS JOIN unnest($2::text[]) AS asked (name)
-    JOIN collections c ON c.space = here.space AND c.name = asked.name
+    JOIN collections c ON c.space = here.space AND sha256(c.name::bytea) = sha256(asked.name::bytea)
     JOIN versions v ON v.space = c.space AND v.collection = c.collection
     LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
     UNION ALL
@@ -89,7 +90,10 @@ pub(super) async fn open(
             COLLECTION => {
                 let items = row.try_get(7).map_err(failed)?;
                 let value: &[u8] = row.try_get(4).map_err(failed)?;
-                sums.push((row.try_get(2).map_err(failed)?, sum(items, value)?));
+                sums.push((
+                    unescape(row.try_get(2).map_err(failed)?),
+                    sum(items, value)?,
+                ));
             }
             WANTS_FILES => wants_files = true,
             VERSION => access.push(stored_version(row, 1)?),
@@ -209,7 +213,7 @@ fn take_found(rows: &[PgRow], found: &mut Found) -> Result<(), StoreError> {
         };
         let held = HeldVersion {
             id,
-            collection,
+            collection: unescape(collection),
             key,
             seq: count(row.try_get(3).map_err(failed)?)?,
             genesis: named,
@@ -302,7 +306,7 @@ pub(super) fn digests(ids: &[ContentId]) -> Vec<&[u8]> {
 pub(super) fn stored_version(row: &PgRow, from: usize) -> Result<StoredVersion, StoreError> {
     Ok(StoredVersion {
         id: id(row.try_get(from).map_err(failed)?)?,
-        collection: row.try_get(from + 1).map_err(failed)?,
+        collection: unescape(row.try_get(from + 1).map_err(failed)?),
         key: row.try_get(from + 2).map_err(failed)?,
         envelope: row.try_get(from + 3).map_err(failed)?,
         proof: row.try_get(from + 4).map_err(failed)?,

@@ -8,6 +8,7 @@ use minca_sync::run::{Run, Span};
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
+use super::collection_name::escape;
 use super::error::failed;
 use super::pool::Pool;
 use crate::StoreError;
@@ -21,7 +22,7 @@ pub(super) type CollectionNumber = (i64, i32);
 const RUNS: &str = "SELECT asked.place - 1, r.first, r.items, r.sum
     FROM spaces s
     CROSS JOIN unnest($2::text[]) WITH ORDINALITY AS asked (name, place)
-    JOIN collections c ON c.space = s.space AND c.name = asked.name
+    JOIN collections c ON c.space = s.space AND sha256(c.name::bytea) = sha256(asked.name::bytea)
     JOIN runs r ON r.space = c.space AND r.collection = c.collection
     WHERE s.id = $1";
 
@@ -33,7 +34,12 @@ pub(super) async fn read(
     let mut connection = pool.get().await?;
     let rows: Vec<(i64, Vec<u8>, i64, Vec<u8>)> = sqlx::query_as(RUNS)
         .bind(space.digest().as_slice())
-        .bind(collections)
+        .bind(
+            collections
+                .iter()
+                .map(|name| escape(name))
+                .collect::<Vec<_>>(),
+        )
         .fetch_all(&mut *connection)
         .await
         .map_err(failed)?;
@@ -75,7 +81,7 @@ const ITEMS: &str = "SELECT asked.place - 1, v.timestamp, v.id
     FROM (
         SELECT c.space, c.collection, spans.*
         FROM spaces s
-        JOIN collections c ON c.space = s.space AND c.name = $2
+        JOIN collections c ON c.space = s.space AND sha256(c.name::bytea) = sha256($2::text::bytea)
         CROSS JOIN unnest($3::bigint[], $4::bytea[], $5::bigint[], $6::bytea[])
             WITH ORDINALITY AS spans (from_time, from_id, to_time, to_id, place)
         WHERE s.id = $1
@@ -94,7 +100,7 @@ pub(super) async fn items(
     let rows: Vec<(i64, i64, Vec<u8>)> =
         sqlx::query_as(AssertSqlSafe(format!("{ITEMS} {OF_EACH_SPAN}")))
             .bind(space.digest().as_slice())
-            .bind(collection)
+            .bind(escape(collection))
             .bind(from_times)
             .bind(from_ids)
             .bind(to_times)

@@ -14,6 +14,7 @@ use crate::StoreError;
 use crate::codec::sum;
 use crate::failure::corrupt;
 use crate::files::TouchedFile;
+use crate::postgres::collection_name::escape;
 
 /// A note's SHA-256, by which it is stored once.
 pub(super) type NoteHash = [u8; 32];
@@ -107,7 +108,7 @@ const RELEASED: i32 = 4;
 const LOOK: &str =
     "SELECT 0, asked.place, c.collection::bigint, c.items, c.sum, NULL::text, NULL::boolean
     FROM unnest($1::bigint[], $2::text[]) WITH ORDINALITY AS asked (space, name, place)
-    JOIN collections c ON c.space = asked.space AND c.name = asked.name
+    JOIN collections c ON c.space = asked.space AND sha256(c.name::bytea) = sha256(asked.name::bytea)
     UNION ALL
     SELECT 1, asked.place, a.account, NULL, NULL, NULL, NULL
     FROM unnest($3::bigint[], $4::text[]) WITH ORDINALITY AS asked (space, did, place)
@@ -142,7 +143,7 @@ pub(super) async fn look<'a>(
     }
     let rows = sqlx::query(LOOK)
         .bind(column(&collections, |(space, _)| *space))
-        .bind(column(&collections, |(_, name)| *name))
+        .bind(column(&collections, |(_, name)| escape(name)))
         .bind(column(&accounts, |((space, _), _)| *space))
         .bind(column(&accounts, |(_, did)| did.as_str()))
         .bind(column(&notes, |(space, _)| *space))

@@ -8,6 +8,7 @@ use super::copy::Rows;
 use super::look::column;
 use super::plan::{FillWrite, HeadWrite, SpaceWrite, VersionWrite, Writes};
 use crate::codec::to_integer;
+use crate::postgres::collection_name::escape;
 
 /// Writes everything, in a statement for each kind of thing there is any of.
 pub(super) async fn write(
@@ -55,7 +56,7 @@ async fn names(connection: &mut PgConnection, writes: &Writes<'_>) -> Result<(),
     )
     .bind(column(collections, |one| one.number.0))
     .bind(column(collections, |one| one.number.1))
-    .bind(column(collections, |one| one.name))
+    .bind(column(collections, |one| escape(one.name)))
     .bind(column(collections, |one| to_integer(one.sum.count())))
     .bind(column(collections, |one| one.sum.value().to_vec()))
     .bind(column(accounts, |(space, ..)| *space))
