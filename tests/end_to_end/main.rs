@@ -29,3 +29,4 @@ mod served;
 mod stores;
 mod subscriptions;
 mod verifying;
+mod version_limits;

@@ -14,11 +14,9 @@ pub const MESSAGE_DEPTH: usize = 128;
 /// recursion, which this keeps well inside any thread's stack.
 pub const GREATEST_DEPTH: usize = 1024;
 
-/// How many elements the arrays of a text may have that have begun and not yet ended, and members
-/// the objects. A version of the greatest size has half as many. What is made of one array or object
-/// is in one piece, and while the system takes hundreds of megabytes back at once, all of a process
-/// waits that wants some.
-pub const MOST_AT_ONCE: usize = 1 << 20;
+/// The most elements in all open arrays of a text, and the most members in all open objects.
+/// It bounds the largest single allocation, and exceeds what the largest version can hold.
+pub const MOST_AT_ONCE: usize = 1 << 23;
 
 /// Bytes between two steps of [`read_in_steps`]: some tens of microseconds.
 const STEP: usize = 4 << 10;

@@ -227,28 +227,17 @@ fn depth_is_taken_up_to_the_limit_and_no_deeper() {
 }
 
 #[test]
-fn what_is_open_has_so_many_elements_and_members_at_most() {
-    let row = |element: &str, count| vec![element; count].join(",");
-    let too_many = ReadErrorKind::TooMany {
-        allowed: MOST_AT_ONCE,
-    };
-    let arrays = |inner| format!("[{},[{}]]", row("0", 9), row("0", inner));
-    let objects = |inner| {
-        format!(
-            "{{{},\"b\":{{{}}}}}",
-            row("\"a\":0", 9),
-            row("\"a\":0", inner)
-        )
-    };
-    for text in [&arrays as &dyn Fn(usize) -> String, &objects] {
-        let most = text(MOST_AT_ONCE - 9);
-        assert!(json::read(most.as_bytes(), 2).is_ok());
-        let error = json::read(text(MOST_AT_ONCE - 8).as_bytes(), 2);
-        assert_eq!(error.unwrap_err().kind, too_many);
-    }
-    // What has ended counts as one.
-    let ended = format!("[[{0}],[{0}]]", row("0", MOST_AT_ONCE - 1));
-    assert!(json::read(ended.as_bytes(), 2).is_ok());
+fn open_arrays_are_bounded_above_what_a_version_can_hold() {
+    let error = |text: String| json::read(text.as_bytes(), 2).err().map(|error| error.kind);
+    let half = "0,".repeat(MOST_AT_ONCE / 2);
+    let allowed = MOST_AT_ONCE;
+    assert_eq!(
+        error(format!("[{half}[{half}0]]")),
+        Some(ReadErrorKind::TooMany { allowed })
+    );
+    // A closed array counts as one element.
+    let densest = "0,".repeat(minca_record::version::MAX_VERSION_BYTES / 2);
+    assert_eq!(error(format!("[[{half}0],{densest}0]")), None);
 }
 
 #[test]

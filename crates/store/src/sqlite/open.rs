@@ -27,7 +27,7 @@ const READERS: u32 = 4;
 pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Statements each connection keeps prepared. The store has about 150.
 const PREPARED_STATEMENTS: usize = 256;
-/// Rows read ahead of whoever takes them. A row may be a version of 1 MiB.
+/// Rows read ahead of whoever takes them. A row may be a version of 15 MiB.
 pub(super) const ROWS_READ_AHEAD: usize = 16;
 /// The same where a change is written. There rows are short, and many are read where a run of items
 /// has grown too long: the two threads would wake each other for each.
