@@ -215,9 +215,6 @@ pub enum Effect {
     Close { peer: PeerId, code: u16 },
     /// Count this.
     Count(Count),
-    /// Peers began these records: their first versions landed, and none deletes its record. What is
-    /// read back from the bucket isn't among them.
-    Begun(Vec<Arc<Vetted>>),
     /// Readers of this private space prove this key from now on (04 §6.3).
     ReadKey(Did),
     /// This host lost the space: close every peer and drop the engine.

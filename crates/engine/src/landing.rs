@@ -165,7 +165,6 @@ impl Engine {
             self.pass_on(row, senders.get(&row.id), now);
             is_new = true;
         }
-        self.tell_of_begun(&landing, &senders);
         self.files_named(&landing, now);
         let arrived: Vec<ContentId> = landing.rows().map(|row| row.id).collect();
         if is_new {
@@ -187,24 +186,6 @@ impl Engine {
         for (candidate, reason) in &landing.refused {
             self.refuse(candidate, reason);
         }
-    }
-
-    /// Tells which records peers began.
-    fn tell_of_begun(&mut self, landing: &Landing, senders: &HashMap<ContentId, HashSet<PeerId>>) {
-        let came_from_peers = |id: &ContentId| {
-            let senders = senders.get(id);
-            senders.is_some_and(|senders| !senders.contains(&PeerId::BUCKET))
-        };
-        let begin = landing.rows().filter(|row| row.seq == 0 && !row.deleted);
-        let begin = begin.map(|row| row.id).filter(came_from_peers);
-        let mut begin: HashSet<ContentId> = begin.collect();
-        if begin.is_empty() {
-            return;
-        }
-        // Several peers may have sent one.
-        let begun = landing.stored.iter().filter(|it| begin.remove(&it.id()));
-        let begun = begun.map(|candidate| Arc::clone(&candidate.vetted));
-        self.effects.push(Effect::Begun(begun.collect()));
     }
 
     /// Tells senders what of theirs is taken in now (05 §4 `stored`).

@@ -13,15 +13,14 @@ use minca_record::version::{Checked, Version, check_scope_in_own_space};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use crate::names::{CARRY_CLOSED, FOLLOWED, PASS_VERSIONS, WAKES};
+use crate::names::{CARRY_CLOSED, PASS_VERSIONS, PASSES};
 use crate::pass::{Pass, PassRefusal, pass_key};
 use crate::policy::CarrySpaceRules;
-use crate::wake::Wake;
 
 /// What reads the records of one carry space that are for the host.
 ///
 /// Made from an invite alone ([`attach`](crate::attach::attach)). Of the space's key it keeps what
-/// opens envelopes, gives it to nobody, and opens with it passes and wakes only.
+/// opens envelopes, gives it to nobody, and opens with it passes only.
 pub struct CarrySpace {
     space: ContentId,
     account: Did,
@@ -37,8 +36,6 @@ pub enum Entry {
     Pass(Box<Pass>),
     /// Carry nothing for this carry space any more, and forget it.
     Closed,
-    /// Tell of versions.
-    Wake(Wake),
 }
 
 /// Why a record of a carry space says nothing to the host. Its version is kept and served all the
@@ -48,8 +45,8 @@ pub enum NoEntry {
     /// It is of another space.
     #[error("expected a version of the carry space")]
     Space,
-    /// It is neither a pass nor a wake.
-    #[error("expected a pass or a wake")]
+    /// It is not in `sys.pass`.
+    #[error("expected a pass")]
     Collection,
     /// It is deleted.
     #[error("the record is deleted")]
@@ -66,9 +63,6 @@ pub enum NoEntry {
     /// The pass doesn't count.
     #[error(transparent)]
     Pass(#[from] PassRefusal),
-    /// The wake isn't written as it must be.
-    #[error("the wake isn't written as it must be")]
-    Wake,
 }
 
 impl CarrySpace {
@@ -107,7 +101,7 @@ impl CarrySpace {
             return Err(NoEntry::Space);
         }
         let (collection, key) = (version.collection(), version.key());
-        if !FOLLOWED.contains(&collection) {
+        if collection != PASSES {
             return Err(NoEntry::Collection);
         }
         if version.deleted() {
@@ -118,9 +112,6 @@ impl CarrySpace {
             return Err(NoEntry::Author);
         }
         let body = self.open(version).ok_or(NoEntry::Sealed)?;
-        if collection == WAKES {
-            return Wake::read(&body).map(Entry::Wake).ok_or(NoEntry::Wake);
-        }
         if key == CARRY_CLOSED {
             return is_closing(&body)
                 .then_some(Entry::Closed)

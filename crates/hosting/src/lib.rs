@@ -7,7 +7,7 @@
 //!   be done.
 //! - [`own`] takes the pass of a space that pays for itself.
 //! - [`attach`] takes a carry space for a [`subscription`]; the [`carry_space`] reader made by it reads
-//!   the records in it: each [`pass`] and [`wake`].
+//!   the records in it: each [`pass`].
 //! - [`room`] says which of the spaces passed are carried; [`reasons`] why a space is served, and how
 //!   long it is kept after.
 //! - The [`sweep`] ends what nobody pays for.
@@ -36,4 +36,3 @@ pub mod room;
 pub mod status;
 pub mod subscription;
 pub mod sweep;
-pub mod wake;

@@ -30,11 +30,3 @@ pub const PASSES: &str = "sys.pass";
 pub const PASS_VERSIONS: [u64; 1] = [1];
 /// Where an account says that it is done with a carrier (08 §10.4).
 pub const CARRY_CLOSED: &str = "carry:closed";
-
-/// The collection of wakes, at whatever record key (08 §13.1).
-pub const WAKES: &str = "sys.wake";
-/// The versions of a wake that are read.
-pub const WAKE_VERSIONS: [u64; 1] = [1];
-
-/// All that a host reads in a carry space, and follows.
-pub const FOLLOWED: [&str; 2] = [PASSES, WAKES];

@@ -31,7 +31,6 @@ mod segments;
 mod sqlite;
 mod subscriptions;
 mod suspending;
-mod wakes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +60,6 @@ pub use sqlite::{OpenError, SqliteReader, SqliteStore, lock_folder};
 pub use subscriptions::{
     AcceptedRequest, OverdueSubscription, SubscriptionChange, Subscriptions, Written,
 };
-pub use wakes::{SpaceWake, Told, Wakes};
 
 /// After so many segments of a store writer, the small ones are worth putting together.
 pub(crate) const SEGMENTS_TO_COMPACT: u64 = 64;

@@ -22,9 +22,9 @@ use minca_record::did::Did;
 use crate::codec::{count, did, id};
 use crate::holding::terms;
 use crate::subscriptions::id as subscription_id;
-use crate::{Lease, NewSpace, Shard, StoreError, Subscriptions, Wakes};
+use crate::{Lease, NewSpace, Shard, StoreError, Subscriptions};
 
-/// A record of a carry space that may be a pass or a wake, and was written since it was last read.
+/// A record of a carry space that may be a pass, and was written since it was last read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangedPass {
     /// The carry space.
@@ -106,7 +106,7 @@ pub enum Suspended {
 /// See the module's documentation. One conformance suite runs against every kind of store.
 #[async_trait]
 pub trait Reasons: Send + Sync + 'static {
-    /// Passes and wakes that were written to a shard's carry spaces and not read since, the longest ago
+    /// Passes that were written to a shard's carry spaces and not read since, the longest ago
     /// first; those of carry spaces that are held. A commit notes them, and all that a carry space has
     /// where it changes who may write there; so does attaching a space that has some, or attaching it with
     /// another key.
@@ -236,9 +236,9 @@ pub trait Reasons: Send + Sync + 'static {
 }
 
 /// All that hosting keeps.
-pub trait HostingStore: Subscriptions + Reasons + Wakes {}
+pub trait HostingStore: Subscriptions + Reasons {}
 
-impl<T: Subscriptions + Reasons + Wakes> HostingStore for T {}
+impl<T: Subscriptions + Reasons> HostingStore for T {}
 
 /// What the row of a space says that is held.
 #[derive(sqlx::FromRow)]

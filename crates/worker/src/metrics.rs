@@ -59,11 +59,6 @@ pub struct WorkerMetrics {
     /// Passes of carry spaces that were read: `counts`, `none` (any more), `unsupported`, where
     /// nobody here can judge the space.
     pub passes: IntCounterVec,
-    /// New records that wakes match, by what came of it: `told`; `before`, by whatever process; `over`
-    /// what an account is told of; `dropped` unlooked at, as too many came.
-    pub wakes: IntCounterVec,
-    /// Seconds from when a record was written to when an account was told of it.
-    pub wake_age: Histogram,
     /// Spaces proven in the background: `good`, `differs`, `failed`, `too_large`.
     pub proofs: IntCounterVec,
     /// Seconds since the space was proven that was proven longest ago.
@@ -96,11 +91,6 @@ impl WorkerMetrics {
             "From a version's arrival to its stored",
         )
         .buckets(buckets);
-        let wake_age = HistogramOpts::new(
-            "minca_host_wake_age_seconds",
-            "From when a record was written to when an account was told of it",
-        )
-        .buckets(vec![1.0, 2.5, 5.0, 10.0, 60.0, 600.0, 3_600.0, 86_400.0]);
         let metrics = WorkerMetrics {
             versions: counters(
                 "minca_host_versions_total",
@@ -209,12 +199,6 @@ impl WorkerMetrics {
                 "Passes of carry spaces that were read, by what they say",
                 "result",
             )?,
-            wakes: counters(
-                "minca_host_wakes_total",
-                "New records that accounts want to be told of, by what came of that",
-                "result",
-            )?,
-            wake_age: Histogram::with_opts(wake_age)?,
             proofs: counters(
                 "minca_host_proofs_total",
                 "Spaces of which database and bucket were held against each other",
@@ -271,8 +255,6 @@ impl WorkerMetrics {
         registry.register(Box::new(metrics.compactions.clone()))?;
         registry.register(Box::new(metrics.deleted.clone()))?;
         registry.register(Box::new(metrics.passes.clone()))?;
-        registry.register(Box::new(metrics.wakes.clone()))?;
-        registry.register(Box::new(metrics.wake_age.clone()))?;
         registry.register(Box::new(metrics.proofs.clone()))?;
         registry.register(Box::new(metrics.oldest_proof.clone()))?;
         registry.register(Box::new(metrics.restored.clone()))?;
@@ -280,12 +262,6 @@ impl WorkerMetrics {
         registry.register(Box::new(metrics.pulled.clone()))?;
         registry.register(Box::new(metrics.flushes_failed.clone()))?;
         Ok(metrics)
-    }
-
-    /// Counts new records that wakes match.
-    pub(crate) fn count_wakes(&self, result: &str, count: usize) {
-        let wakes = self.wakes.with_label_values(&[result]);
-        wakes.inc_by(u64::try_from(count).unwrap_or(u64::MAX));
     }
 
     fn count_reason(&self, answer: Answer, reason: &str) {

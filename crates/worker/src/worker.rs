@@ -162,8 +162,6 @@ impl Worker {
         tokio::spawn(scrubbing::run(Arc::clone(&shared)));
         tokio::spawn(behind::run(Arc::clone(&shared)));
         if let Some(carrying) = carrying {
-            let telling = hosting::tell_of_new_records(Arc::clone(&shared), Arc::clone(&carrying));
-            tokio::spawn(telling);
             tokio::spawn(hosting::run(Arc::clone(&shared), carrying, orders.clone()));
         }
         Ok(Worker {

@@ -1,16 +1,11 @@
 //! Two processes of a host serve subscriptions as one would, and either goes on alone.
 
-use hosting::names::WAKES;
 use hosting::subscription::SubscriptionId;
 use member::client::{Connection, Options};
 use minca_record::derive::identity_key;
-use minca_record::json::{Object, Value};
-use minca_record::version::Version;
-use store::{Shard, Subscriptions, Told, Wakes};
+use store::{Shard, Subscriptions};
 
-use super::{
-    LEASE_SECONDS, Site, connect, device, found_at, host, metric, send, store, until, write,
-};
+use super::{LEASE_SECONDS, Site, connect, device, found_at, host, send, store, until, write};
 use crate::kills::kills;
 use crate::kit::{WAIT, body, now, texts};
 
@@ -244,73 +239,4 @@ async fn what_was_stored_the_instant_before_a_kill_the_next_process_has() {
         assert_eq!(texts(&found), ["stored"]);
     }
     site.look_back(&[&serving]).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_account_is_told_of_a_record_once_whichever_process_has_it() {
-    const TOLD: &str = "minca_host_wakes_total{result=\"told\"}";
-    const WAKE: &str = "wake:a";
-    let site = Site::prepare().await;
-    let [first, second] = site.start_two().await;
-    let mut subscriber = site.subscriber(host(&first), Shard(0)).await;
-    let attach = subscriber.attach();
-    subscriber.ask(&first, &attach).await;
-    let account = subscriber.account.clone();
-    let spaces = [0, 1].map(|shard| site.found_in(Shard(shard), &account));
-    subscriber.pass(&spaces);
-    let wake = Object::from([
-        ("v", Value::from(1u32)),
-        ("collection", "app.note".into()),
-        ("spaces", "all".into()),
-        ("others", false.into()),
-        ("paused", false.into()),
-        ("since", "2026-01-01T00:00:00.000Z".into()),
-    ]);
-    let wake = subscriber
-        .carry
-        .settle(WAKES, WAKE, Some(wake.into()), now());
-    assert!(wake.unwrap().is_some());
-    subscriber.sync_carry_space(&first).await;
-    for space in &spaces {
-        until("the wake is heeded", async || {
-            let wakes = site.store.wakes_in(&space.id(), &["app.note"], 9).await;
-            !wakes.unwrap().is_empty()
-        })
-        .await;
-    }
-
-    let [mut at_first, mut at_second] = spaces.each_ref().map(|space| device(&account, space));
-    let mut to_first = connect(&first, &mut at_first).await;
-    let mut to_second = connect(&second, &mut at_second).await;
-    let of_first = write(&mut to_first, &mut at_first, "at the first").await;
-    let of_second = write(&mut to_second, &mut at_second, "at the second").await;
-    for served in [&first, &second] {
-        until("the account is told", async || {
-            metric(served, TOLD).await > 0
-        })
-        .await;
-        assert_eq!(metric(served, TOLD).await, 1);
-    }
-
-    first.kill();
-    to_first.drop_silently(&mut at_first);
-    let mut to_first = connect(&second, &mut at_first).await;
-    // As a device does that didn't hear whether it was stored.
-    to_first.push(&mut at_first, &of_first).await.unwrap();
-    let later = write(&mut to_first, &mut at_first, "at the other").await;
-    until("the account is told", async || {
-        metric(&second, TOLD).await > 1
-    })
-    .await;
-    assert_eq!(metric(&second, TOLD).await, 2);
-    let told = |version: &Version| Told {
-        carry_space: subscriber.carry.space().id(),
-        version: version.id(),
-        key: WAKE.to_owned(),
-    };
-    let told = [&of_first, &of_second, &later].map(told);
-    // None of them is new to the host.
-    let is_new = site.store.remember_told(&told, 0, 1).await.unwrap();
-    assert_eq!(is_new, [false; 3]);
-    site.look_back(&[&second]).await;
 }

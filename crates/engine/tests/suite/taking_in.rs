@@ -57,28 +57,6 @@ fn a_version_is_passed_on_to_all_but_its_sender() {
 }
 
 #[test]
-fn records_that_peers_began_are_told_of_once_and_none_that_the_bucket_had() {
-    let (mut host, mut pen) = host_and_pen();
-    host.join(2, key(2).did());
-    let [first, kept] = ["a", "b"].map(|name| pen.write(&Draft::first(name, "one")));
-    let edit = pen.write(&Draft::after(&first, Some("two")));
-    host.event(Event::ReadBack {
-        versions: vec![kept.clone().into()],
-        bytes: 0,
-    });
-    host.settle();
-    assert_eq!(host.rows.versions.len(), 1);
-    for peer in [1, 2] {
-        host.hear_versions(peer, &[first.clone(), kept.clone()]);
-    }
-    host.settle();
-    host.hear_versions(1, &[edit, first.clone()]);
-    host.settle();
-    assert_eq!(host.rows.versions.len(), 3);
-    assert_eq!(host.begun, [id_of(&first)]);
-}
-
-#[test]
 fn an_edit_takes_the_superseded_body_in_the_same_commit() {
     let (mut host, mut pen) = host_and_pen();
     let first = pen.write(&Draft::first("a", "one"));

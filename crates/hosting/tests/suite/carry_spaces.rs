@@ -2,7 +2,7 @@
 
 use hosting::attach::open_carry;
 use hosting::carry_space::{CarrySpace, Entry, NoEntry};
-use hosting::names::{CARRY_CLOSED, PASSES, WAKES};
+use hosting::names::{CARRY_CLOSED, PASSES};
 use hosting::pass::{Pass, PassRefusal, pass_body, pass_key};
 use hosting::policy::Policy;
 use hosting::subscription::Carry;
@@ -11,9 +11,7 @@ use minca_record::derive::SpaceKey;
 use minca_record::json::{Object, Value};
 use minca_record::version::Checked;
 
-use testkit::accounts::{
-    Record, carry_invite, did, key, note, read, sealed, some_id, space, space_key, vectors,
-};
+use testkit::accounts::{Record, carry_invite, did, key, note, sealed, some_id, space, space_key};
 
 fn reader_with(policy: &Policy) -> CarrySpace {
     let carry = Carry {
@@ -149,25 +147,6 @@ fn the_account_alone_closes_its_carry_space() {
     assert_eq!(refused(&by_a_stranger), NoEntry::Author);
     let closed = reader().read(&closing(true).sign(&account));
     assert!(matches!(closed, Ok(Entry::Closed)));
-}
-
-#[test]
-fn a_wake_counts_by_its_collection_whatever_its_key() {
-    let body = read(&vectors()["wakes"]["cases"][0]["wake"]);
-    let body = body.as_object().unwrap();
-    let account = key("account");
-    for at in ["wake:automation:abc", "wake:automation:abc:std.vote", "any"] {
-        let wake = reader().read(&record(WAKES, at, body.clone()).sign(&account));
-        assert!(matches!(wake, Ok(Entry::Wake(_))), "{at}: {wake:?}");
-    }
-    let by_a_stranger = record(WAKES, "wake:a", body.clone()).sign(&key("other"));
-    assert_eq!(refused(&by_a_stranger), NoEntry::Author);
-    let elsewhere = record("sys.subscription", "notify:a", body.clone()).sign(&account);
-    assert_eq!(refused(&elsewhere), NoEntry::Collection);
-    let mut newer = body.clone();
-    newer.insert("v", 2u32);
-    let newer = record(WAKES, "wake:a", newer).sign(&account);
-    assert_eq!(refused(&newer), NoEntry::Wake);
 }
 
 #[test]

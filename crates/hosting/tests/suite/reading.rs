@@ -10,7 +10,6 @@ use hosting::policy::Policy;
 use hosting::request::Request;
 use hosting::status::{SignedStatus, StatusRefusal};
 use hosting::subscription::SubscriptionId;
-use hosting::wake::Wake;
 use minca_record::json::{Object, Value};
 use proptest::prelude::*;
 
@@ -28,7 +27,6 @@ fn some_json() -> impl Strategy<Value = Value> {
     let good = vectors();
     let good = [
         read(&good["passes"][2]["body"]),
-        read(&good["wakes"]["cases"][0]["wake"]),
         read(&good["signed_statuses"]["grace"]),
         read(&good["subscription_documents"]["paid and carrying"]["document"]),
         space("private").as_handed_around().into(),
@@ -74,7 +72,7 @@ proptest! {
             prop_assert_eq!(pass.read_key().is_some(), pass.space().is_private());
             prop_assert_eq!(pass_key(&pass.space().id()).len(), 45);
         }
-        let _ = (Wake::read(&value), DescribedHost::read(&bytes), peer_address(&text, &text));
+        let _ = (DescribedHost::read(&bytes), peer_address(&text, &text));
         let request = Request { method: "PUT", target: &text, body: &bytes };
         prop_assert!(request.check(Some(&text), &did("subscription"), NOW).is_err());
         prop_assert!(Call::read("PUT", &text).is_err());

@@ -11,7 +11,6 @@ use hosting::policy::Policy;
 use hosting::request::{NotSigned, Request};
 use hosting::status::{SignedStatus, Status};
 use hosting::subscription::{Subscription, SubscriptionId};
-use hosting::wake::{Outside, Wake};
 use minca_record::base64url;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -21,7 +20,6 @@ use minca_record::files::ChunkList;
 use minca_record::hash::sha256;
 use minca_record::hex;
 use minca_record::json::Object;
-use minca_record::time::parse_date_time;
 use serde_json::Value;
 
 use testkit::accounts::{
@@ -32,7 +30,7 @@ use testkit::accounts::{
 /// of the vectors.
 type Section = (&'static str, fn(&Value, &Value));
 
-const RUN: [Section; 20] = [
+const RUN: [Section; 19] = [
     ("labels/request", |label, _| {
         assert_eq!(text(label), names::REQUEST_LABEL);
     }),
@@ -61,7 +59,6 @@ const RUN: [Section; 20] = [
     ("passes", passes),
     ("sealed_pass", sealed_pass),
     ("lifecycle", lifecycle),
-    ("wakes", wakes),
     ("peer_addresses", peer_addresses),
 ];
 
@@ -326,35 +323,6 @@ fn lifecycle(cases: &Value, _: &Value) {
         };
         let state = subscription.state(&policy, number(&case["now"]));
         assert_eq!(state.word(), text(&case["state"]), "{}", case["name"]);
-    }
-}
-
-fn wakes(wakes: &Value, _: &Value) {
-    let account = Did::parse(text(&wakes["account"])).unwrap();
-    let now = parse_date_time(text(&wakes["now"])).unwrap();
-    for case in list(&wakes["cases"]) {
-        let version = &case["version"];
-        let tags = version["tags"].as_array();
-        let outside = Outside {
-            id: ContentId::of(b"any"),
-            key: "any".into(),
-            collection: text(&version["collection"]).into(),
-            seq: number(&version["seq"]),
-            is_delete: version["deleted"] == true,
-            created_at: parse_date_time(text(&version["createdAt"])),
-            tags: tags
-                .map(|tags| tags.iter().map(|tag| text(tag).into()).collect())
-                .unwrap_or_default(),
-            root: Did::parse(text(&version["root"])).unwrap(),
-        };
-        let wake = Wake::read(&read(&case["wake"])).unwrap();
-        let space = text(&case["space"]).parse().unwrap();
-        let matches = wake.matches(&space, &outside, &account, now);
-        assert_eq!(matches, case["expect"], "{}", case["name"]);
-    }
-    for case in list(&wakes["read"]) {
-        let is_valid = Wake::read(&read(&case["body"])).is_some();
-        assert_eq!(is_valid, case["valid"], "{}", case["name"]);
     }
 }
 

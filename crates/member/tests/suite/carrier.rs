@@ -336,7 +336,7 @@ impl State {
             match self.readers[carry].read(version) {
                 Ok(Entry::Pass(pass)) => drop(contents.passes.insert(pass.space().id(), *pass)),
                 Ok(Entry::Closed) => contents.is_closed = true,
-                Ok(Entry::Wake(_)) | Err(_) => {}
+                Err(_) => {}
             }
         }
         contents

@@ -37,7 +37,6 @@ mod spaces;
 mod subscriptions;
 mod suspending;
 mod transaction;
-mod wakes;
 
 use std::time::Duration;
 

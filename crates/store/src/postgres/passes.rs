@@ -1,8 +1,7 @@
-//! Passes and wakes in attached carry spaces: which were written and not read yet, and what each asks
-//! for.
+//! Passes in attached carry spaces: which were written and not read yet, and what each asks for.
 
 use engine::rows::Batch;
-use hosting::names::FOLLOWED;
+use hosting::names::PASSES;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::required::ACCESS_COLLECTIONS;
@@ -14,9 +13,8 @@ use super::holding::{lock, lock_carry_spaces, settle};
 use super::lease::{begin_fenced_for_reasons, to_number};
 use super::pool::Pool;
 use super::read::digests;
-use super::{shard_of, wakes};
+use super::shard_of;
 use crate::codec::{id, optional_id, to_integer, to_limit};
-use crate::wakes::Asked;
 use crate::{AskedSpace, ChangedPass, Lease, Shard, StoreError};
 
 /// What a batch wrote to a space that is attached as a carry space.
@@ -28,7 +26,7 @@ pub(super) struct Written<'a> {
 }
 
 /// Notes the current versions of records that commits touched: by their keys, or by a body that
-/// came. One that was a pass or a wake and is none any more counts too.
+/// came. One that was a pass and is none any more counts too.
 const NOTE: &str = "WITH named AS MATERIALIZED (
         SELECT space, carry, key
         FROM unnest($1::bigint[], $2::bytea[], $3::text[]) AS touched (space, carry, key)
@@ -43,18 +41,17 @@ const NOTE: &str = "WITH named AS MATERIALIZED (
     JOIN records r ON r.space = named.space AND r.key = named.key
     JOIN versions v ON v.space = r.space AND v.no = r.current
     JOIN collections c ON c.space = v.space AND c.collection = v.collection
-    WHERE c.name = ANY ($8)
+    WHERE c.name = $8
         OR (SELECT true FROM passes p WHERE p.carry = named.carry AND p.key = r.key) IS NOT NULL
-        OR (SELECT true FROM wakes w WHERE w.carry = named.carry AND w.key = r.key) IS NOT NULL
     ON CONFLICT (carry, key)
     DO UPDATE SET again = (noted.version = excluded.version), version = excluded.version";
 
-/// Notes all passes and wakes of carry spaces, the oldest first.
+/// Notes all passes of carry spaces, the oldest first.
 const NOTE_ALL: &str = "INSERT INTO changed_passes AS noted (shard, carry, key, version)
     SELECT s.shard, s.id, r.key, v.id
     FROM unnest($1::bytea[]) AS asked (id)
     JOIN spaces s USING (id)
-    JOIN collections c ON c.space = s.space AND c.name = ANY ($2)
+    JOIN collections c ON c.space = s.space AND c.name = $2
     JOIN versions v ON v.space = c.space AND v.collection = c.collection
     JOIN records r ON r.space = v.space AND r.key = v.key AND r.current = v.no
     WHERE s.deleting_since IS NULL
@@ -76,7 +73,7 @@ pub(super) async fn note(
     if !all.is_empty() {
         sqlx::query(NOTE_ALL)
             .bind(column(&all, |one| one.carry_space.digest().as_slice()))
-            .bind(FOLLOWED.as_slice())
+            .bind(PASSES)
             .execute(&mut *connection)
             .await?;
     }
@@ -100,20 +97,20 @@ pub(super) async fn note(
         .bind(column(&filled, |(_, carry, _)| carry.digest().as_slice()))
         .bind(column(&filled, |(.., id)| id.digest().as_slice()))
         .bind(i32::try_from(shard.0).unwrap_or(i32::MAX))
-        .bind(FOLLOWED.as_slice())
+        .bind(PASSES)
         .execute(connection)
         .await?;
     Ok(())
 }
 
-/// Notes all passes and wakes of attached carry spaces.
+/// Notes all passes of attached carry spaces.
 pub(super) async fn note_all(
     connection: &mut PgConnection,
     carry_spaces: &[ContentId],
 ) -> Result<(), StoreError> {
     sqlx::query(NOTE_ALL)
         .bind(digests(carry_spaces))
-        .bind(FOLLOWED.as_slice())
+        .bind(PASSES)
         .execute(connection)
         .await
         .map_err(failed)?;
@@ -182,7 +179,7 @@ pub(super) async fn write(
     shards: u32,
     lease: &Lease,
     changed: &ChangedPass,
-    by_record: Asked<'_>,
+    asked: Option<&AskedSpace>,
     delete_at: u64,
 ) -> Result<(), StoreError> {
     if lease.shard != shard_of(&changed.carry_space, shards) {
@@ -201,7 +198,6 @@ pub(super) async fn write(
         return transaction.roll_back().await;
     };
     let before = optional_id(before.as_deref())?;
-    let asked = by_record.space();
     let asked_for = asked.map(|asked| asked.space.space);
     let mut touched: Vec<ContentId> = before.into_iter().chain(asked_for).collect();
     touched.dedup();
@@ -216,15 +212,12 @@ pub(super) async fn write(
     if let Some(asked) = asked {
         ask(&mut transaction, &changed.carry_space, &changed.key, asked).await?;
     }
-    if let Asked::Wake(wake) = by_record {
-        wakes::write(&mut transaction, changed, wake).await?;
-    }
     settle(&mut transaction, shards, &touched, &locked).await?;
     transaction.commit().await
 }
 
-/// Takes the note of a change away, or the mark that it is to be read once more, and the wake that the
-/// record was. False where there is a later change to be read.
+/// Takes the note of a change away, or the mark that it is to be read once more.
+/// False where there is a later change to be read.
 async fn take_note(
     connection: &mut PgConnection,
     changed: &ChangedPass,
@@ -236,8 +229,6 @@ async fn take_note(
          ), marked AS (
              UPDATE changed_passes SET again = false
              WHERE carry = $1 AND key = $2 AND version = $3 AND again
-         ), ended AS (
-             DELETE FROM wakes WHERE carry = $1 AND key = $2
          )
          SELECT NOT EXISTS (
              SELECT FROM changed_passes WHERE carry = $1 AND key = $2 AND version <> $3

@@ -7,7 +7,6 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
 use super::{PostgresStore, giving_up, narrowing, passes, room, subscriptions, suspending};
-use crate::wakes::Asked;
 use crate::{
     AskedSpace, ChangedPass, HeldAs, Lease, Reasons, RoomTaken, Shard, StoreError, Suspended,
     WhyHeld,
@@ -35,7 +34,7 @@ impl Reasons for PostgresStore {
             self.shards,
             lease,
             changed,
-            Asked::by_pass(asked),
+            asked,
             delete_at,
         ))
         .await

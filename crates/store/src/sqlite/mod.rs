@@ -37,7 +37,6 @@ mod segments;
 mod spaces;
 mod subscriptions;
 mod suspending;
-mod wakes;
 
 use std::fs::File;
 use std::time::Duration;

@@ -1,24 +1,22 @@
-//! Passes and wakes in attached carry spaces: which were written and not read yet, and what each asks
-//! for.
+//! Passes in attached carry spaces: which were written and not read yet, and what each asks for.
 
 use engine::rows::Batch;
-use hosting::names::{FOLLOWED, PASSES, WAKES};
+use hosting::names::PASSES;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::required::ACCESS_COLLECTIONS;
 use sqlx::{SqliteConnection, SqlitePool};
 
+use super::SHARD;
 use super::arrays::{ids_json, texts_json};
 use super::error::failed;
 use super::holding::settle;
 use super::lease::begin_fenced;
-use super::{SHARD, wakes};
 use crate::codec::{id, to_integer, to_limit};
-use crate::wakes::Asked;
 use crate::{AskedSpace, ChangedPass, Lease, StoreError};
 
 /// Notes the current versions of records that a commit touched: by their keys, or by a body that
-/// came. One that was a pass or a wake and is none any more counts too.
+/// came. One that was a pass and is none any more counts too.
 pub(super) const NOTE: &str = "INSERT INTO changed_passes (carry, key, version)
     SELECT ?2, r.key, v.id
     FROM (
@@ -30,13 +28,12 @@ pub(super) const NOTE: &str = "INSERT INTO changed_passes (carry, key, version)
     CROSS JOIN records r ON r.space = ?1 AND r.key = named.key
     CROSS JOIN versions v ON v.no = r.current
     CROSS JOIN collections c ON c.space = v.space AND c.collection = v.collection
-    WHERE c.name IN (?5, ?6)
+    WHERE c.name = ?5
         OR EXISTS (SELECT 1 FROM passes p WHERE p.carry = ?2 AND p.key = r.key)
-        OR EXISTS (SELECT 1 FROM wakes w WHERE w.carry = ?2 AND w.key = r.key)
     ON CONFLICT (carry, key)
     DO UPDATE SET again = (version = excluded.version), version = excluded.version";
 
-/// Notes all records of one collection of a carry space, the oldest first.
+/// Notes all passes of a carry space, the oldest first.
 pub(super) const NOTE_ALL: &str = "INSERT INTO changed_passes (carry, key, version)
     SELECT s.id, r.key, v.id
     FROM spaces s
@@ -67,26 +64,23 @@ pub(super) async fn note(
         .bind(texts_json(batch.records.iter().map(|record| &record.key)))
         .bind(ids_json(batch.fill.iter().map(|(id, _)| id)))
         .bind(PASSES)
-        .bind(WAKES)
         .execute(connection)
         .await
         .map_err(failed)?;
     Ok(())
 }
 
-/// Notes all passes and wakes of an attached carry space.
+/// Notes all passes of an attached carry space.
 pub(super) async fn note_all(
     connection: &mut SqliteConnection,
     carry: &ContentId,
 ) -> Result<(), StoreError> {
-    for collection in FOLLOWED {
-        sqlx::query(NOTE_ALL)
-            .bind(carry.digest().as_slice())
-            .bind(collection)
-            .execute(&mut *connection)
-            .await
-            .map_err(failed)?;
-    }
+    sqlx::query(NOTE_ALL)
+        .bind(carry.digest().as_slice())
+        .bind(PASSES)
+        .execute(&mut *connection)
+        .await
+        .map_err(failed)?;
     Ok(())
 }
 
@@ -118,7 +112,7 @@ pub(super) async fn write(
     writer: &SqlitePool,
     lease: &Lease,
     changed: &ChangedPass,
-    by_record: Asked<'_>,
+    asked: Option<&AskedSpace>,
     delete_at: u64,
 ) -> Result<(), StoreError> {
     if lease.shard != SHARD {
@@ -128,22 +122,18 @@ pub(super) async fn write(
     if !take_note(&mut transaction, changed).await? {
         return transaction.commit().await.map_err(failed);
     }
-    let asked = by_record.space();
     let mut touched = Vec::new();
     touched.extend(end_other(&mut transaction, changed, asked, delete_at).await?);
     if let Some(asked) = asked {
         ask(&mut transaction, &changed.carry_space, &changed.key, asked).await?;
         touched.push(asked.space.space);
     }
-    if let Asked::Wake(wake) = by_record {
-        wakes::write(&mut transaction, changed, wake).await?;
-    }
     settle(&mut transaction, &touched).await?;
     transaction.commit().await.map_err(failed)
 }
 
-/// Takes the note of a change away, or the mark that it is to be read once more, and the wake that the
-/// record was. False where there is a later change to be read, or the carry space isn't attached.
+/// Takes the note of a change away, or the mark that it is to be read once more.
+/// False where there is a later change to be read, or the carry space isn't attached.
 async fn take_note(
     connection: &mut SqliteConnection,
     changed: &ChangedPass,
@@ -167,7 +157,6 @@ async fn take_note(
     for statement in [
         "DELETE FROM changed_passes WHERE carry = ?1 AND key = ?2 AND again = 0",
         "UPDATE changed_passes SET again = 0 WHERE carry = ?1 AND key = ?2",
-        "DELETE FROM wakes WHERE carry = ?1 AND key = ?2",
     ] {
         let taking = sqlx::query(statement)
             .bind(carry)

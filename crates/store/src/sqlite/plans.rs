@@ -8,7 +8,7 @@ use super::files::{deleting as deleting_files, keeping, putting, withheld};
 use super::{
     SqliteStore, attaching, audit, behind, compacting, deleting, giving_up, holding, listing,
     narrowing, passes, proving, read, requests, restoring, room, runs, segments, spaces,
-    subscriptions, suspending, wakes,
+    subscriptions, suspending,
 };
 
 /// What of a plan would read or hold more than was named.
@@ -124,10 +124,6 @@ async fn nothing_is_read_that_was_not_named() {
         holding::HELD_FOR,
         passes::NOTE,
         passes::NOTE_ALL,
-        wakes::SPACES,
-        wakes::IN_SPACE,
-        wakes::WRITE_SPACES,
-        wakes::FORGET,
         passes::CHANGED,
         passes::KNOW_KEYS,
         room::TAKEN,

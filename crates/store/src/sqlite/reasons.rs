@@ -9,7 +9,6 @@ use minca_record::did::Did;
 use super::error::failed;
 use super::{SHARD, SqliteStore, giving_up, narrowing, passes, room, subscriptions, suspending};
 use crate::subscriptions::Columns;
-use crate::wakes::Asked;
 use crate::{
     AskedSpace, ChangedPass, HeldAs, Lease, Reasons, RoomTaken, Shard, StoreError, Suspended,
     WhyHeld,
@@ -35,14 +34,7 @@ impl Reasons for SqliteStore {
         asked: Option<&AskedSpace>,
         delete_at: u64,
     ) -> Result<(), StoreError> {
-        passes::write(
-            &self.writer,
-            lease,
-            changed,
-            Asked::by_pass(asked),
-            delete_at,
-        )
-        .await
+        passes::write(&self.writer, lease, changed, asked, delete_at).await
     }
 
     async fn subscriptions_of(

@@ -1,7 +1,6 @@
 //! What a worker does for subscriptions (08 §10, §11): it reads the passes in the carry spaces of
 //! its shards, and so holds what they ask for; lets go the peers of spaces that aren't held as they
-//! were; deletes what was given up long enough ago; and tells accounts of new records that their wakes
-//! ask for (08 §13).
+//! were; and deletes what was given up long enough ago.
 //!
 //! What is held the store says, in the same transaction as whatever changes it. So a crash leaves
 //! nothing half done: passes that weren't read are still noted as that.
@@ -9,19 +8,16 @@
 mod detaching;
 mod given_up;
 mod letting_go;
-mod new_records;
 mod open_spaces;
 mod passes;
 mod reader;
 mod room;
-mod waking;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use engine::Vetted;
 use engine::rows::{Batch, VersionRow};
-use hosting::names::FOLLOWED;
+use hosting::names::PASSES;
 use hosting::policy::Policy;
 use hosting::sweep::Reading;
 use minca_record::content_id::ContentId;
@@ -30,8 +26,6 @@ use store::{HostingStore, Shard, StepKind, StoreError, room_left};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Duration, Instant, sleep_until};
 
-use crate::flush::milliseconds_since_1970;
-use crate::metrics::WorkerMetrics;
 use crate::outage::StoreLog;
 use crate::router::Order;
 use crate::scrubbing::until_over;
@@ -39,10 +33,8 @@ use crate::shared::Shared;
 
 pub(crate) use given_up::{begin_deleting_given_up, narrow, spaces_to_narrow};
 pub(crate) use letting_go::let_go_changed;
-use new_records::NewRecords;
 pub(crate) use open_spaces::OpenSpaces;
 use passes::PassReader;
-pub(crate) use waking::run as tell_of_new_records;
 
 /// How often the store is asked whether other processes changed something.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -72,7 +64,6 @@ pub(crate) struct Carrying {
     told: Mutex<Told>,
     came: Notify,
     reading: Mutex<Reading>,
-    new_records: NewRecords,
 }
 
 /// What is to be looked at. However much is told, it takes no more room than there are shards.
@@ -92,7 +83,6 @@ impl Carrying {
             told: Mutex::default(),
             came: Notify::new(),
             reading: Mutex::default(),
-            new_records: NewRecords::default(),
         }
     }
 
@@ -119,18 +109,6 @@ impl Carrying {
     pub(crate) fn rows_changed(&self) {
         self.told().rows = true;
         self.came.notify_one();
-    }
-
-    /// Peers began these records, of which accounts may want to be told.
-    pub(crate) fn records_begun(
-        &self,
-        space: ContentId,
-        records: &[Arc<Vetted>],
-        metrics: &WorkerMetrics,
-    ) {
-        let now = milliseconds_since_1970();
-        let dropped = self.new_records.begun(space, records, now);
-        metrics.count_wakes("dropped", dropped);
     }
 
     /// Whether enough is known of who asks for what to delete anything ([`Reading::is_done`]).
@@ -169,11 +147,10 @@ impl Carrying {
     }
 }
 
-/// Whether a commit in a carry space may change what its passes and wakes ask for.
+/// Whether a commit in a carry space may change what its passes ask for.
 pub(crate) fn may_change_passes(batch: &Batch) -> bool {
     let says_something = |row: &VersionRow| {
-        FOLLOWED.contains(&row.collection.as_str())
-            || is_access_collection(&row.collection.as_str().into())
+        row.collection == PASSES || is_access_collection(&row.collection.as_str().into())
     };
     // Of a body alone nobody knows here where it is.
     !batch.fill.is_empty() || batch.keep.iter().any(says_something)

@@ -1,7 +1,6 @@
-//! Reading passes (08 §10.2) and wakes (§13.1): what a device wrote in its account's carry space is held
-//! from then on, and what the account wants to be told of is known.
+//! Reading passes (08 §10.2): a space named in an account's carry space is hosted from then on.
 //!
-//! A commit notes the passes and wakes it wrote; with an access change it notes all that the carry space has,
+//! A commit notes the passes it wrote; with an access change it notes all that the carry space has,
 //! since any may be withdrawn by it, or count again. A note stays until it was followed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -10,7 +9,6 @@ use std::sync::Arc;
 use engine::rows::OpenedSpace;
 use hosting::reasons::End;
 use hosting::subscription::{Carry, Subscription};
-use hosting::wake::Wake;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use store::{AskedSpace, ChangedPass, Lease, NewSpace, Shard, StoreError};
@@ -150,7 +148,6 @@ impl PassReader {
         if gone.is_err() {
             self.carrying.rows_changed();
         }
-        self.carrying.new_records.wakes_changed();
         read
     }
 
@@ -198,7 +195,6 @@ impl PassReader {
                         self.close(reading, pass, &account).await?;
                         return Ok(true);
                     }
-                    Some((_, Says::Wake(wake))) => self.heed(reading, pass, &wake).await?,
                     Some((_, says)) => self.follow(reading, pass, says).await?,
                     None => is_done = false,
                 }
@@ -233,7 +229,7 @@ impl PassReader {
                     waits,
                 })
             }
-            Says::Closed(_) | Says::Wake(_) | Says::Unsupported | Says::Nothing => {
+            Says::Closed(_) | Says::Unsupported | Says::Nothing => {
                 reading.carried.remove(&pass.key);
                 None
             }
@@ -248,24 +244,6 @@ impl PassReader {
         passes.with_label_values(&[result]).inc();
         let asked = asked.map(|asked| asked.space.space);
         reading.touched.extend(named.into_iter().chain(asked));
-        Ok(())
-    }
-
-    /// Notes what a wake asks for. Its record may have been a pass.
-    async fn heed(
-        &self,
-        reading: &mut Reading<'_>,
-        changed: &ChangedPass,
-        wake: &Wake,
-    ) -> Result<(), StoreError> {
-        let named = reading.carried.at(&changed.key);
-        reading.carried.remove(&changed.key);
-        let store = &self.carrying.hosting.store;
-        let written = store.write_wake(reading.lease, changed, wake, delete_at());
-        self.carrying.write(written).await?;
-        let passes = &self.shared.metrics.passes;
-        passes.with_label_values(&["wake"]).inc();
-        reading.touched.extend(named);
         Ok(())
     }
 

@@ -9,7 +9,6 @@ use hosting::carry_space::{CarrySpace, Entry, NoEntry};
 use hosting::pass::Pass;
 use hosting::policy::CarrySpaceRules;
 use hosting::subscription::Carry;
-use hosting::wake::Wake;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
@@ -38,8 +37,6 @@ pub(super) struct OpenedCarrySpace {
 pub(super) enum Says {
     /// That a space be held.
     Pass(Box<Pass>),
-    /// That the account be told of new records.
-    Wake(Wake),
     /// That nothing be held for it any more, by this account.
     Closed(Did),
     /// That a space be held that nobody here can judge.
@@ -71,8 +68,7 @@ impl OpenedCarrySpace {
                 Ok(Entry::Pass(pass)) => return Says::Pass(pass),
                 Ok(Entry::Closed) => return Says::Closed(reader.account()),
                 Err(NoEntry::Pass(refusal)) => is_unsupported |= refusal.is_unsupported(),
-                Ok(Entry::Wake(wake)) if !wake.is_paused => return Says::Wake(wake),
-                Ok(Entry::Wake(_)) | Err(_) => {}
+                Err(_) => {}
             }
         }
         match is_unsupported {

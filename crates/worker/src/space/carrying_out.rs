@@ -192,11 +192,6 @@ impl SpaceTask {
                 )
                 .await
             }
-            Effect::Begun(records) => {
-                if let Some(carrying) = &shared.carrying {
-                    carrying.records_begun(space, &records, &shared.metrics);
-                }
-            }
             // Who was let in on the one before stays: a reader learns the new key here.
             Effect::ReadKey(read_key) => {
                 self.read_key = Some(read_key);

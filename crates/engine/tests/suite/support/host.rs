@@ -47,8 +47,6 @@ pub struct Host {
     pub abandoned: bool,
     /// The key readers prove, as last told.
     pub read_key: Option<Did>,
-    /// The first versions of records that peers began, as they were told of.
-    pub begun: Vec<ContentId>,
     /// The most versions judged in one go, and the most bodies read at once.
     pub most_judged: usize,
     pub most_bodies: usize,
@@ -112,7 +110,6 @@ impl Host {
             handled_by: BTreeMap::new(),
             abandoned: false,
             read_key: None,
-            begun: Vec::new(),
             most_judged: 0,
             most_bodies: 0,
             went_on: 0,
@@ -171,10 +168,6 @@ impl Host {
                 Effect::ReadKey(read_key) => {
                     assert_eq!(self.rows.read_key, Some(read_key), "before its commit");
                     self.read_key = Some(read_key);
-                }
-                Effect::Begun(begun) => {
-                    let begun = begun.iter().map(|it| it.checked.version.id());
-                    self.begun.extend(begun);
                 }
                 Effect::File(effect) if self.files.end(&effect) => {}
                 other => {

@@ -27,7 +27,6 @@ pub(crate) mod segments;
 pub(crate) mod spaces;
 pub(crate) mod subscriptions;
 pub(crate) mod suspending;
-pub(crate) mod wakes;
 
 use std::time::Duration;
 
@@ -152,12 +151,6 @@ macro_rules! conformance_tests {
             subscriptions::a_host_that_was_free_knows_since_when_it_charges,
             subscriptions::a_forgotten_subscriptions_document_is_deleted_unless_it_is_made_anew,
             subscriptions::whatever_is_written_of_subscriptions_gives_what_the_model_gives,
-            wakes::a_commit_notes_the_wakes_it_writes,
-            wakes::a_wake_is_heard_in_the_spaces_that_its_account_has_carried,
-            wakes::a_record_is_a_pass_or_a_wake_and_never_both,
-            wakes::a_carry_space_has_so_many_wakes_and_no_more,
-            wakes::an_account_is_told_of_a_version_once_for_as_long_as_that_is_remembered,
-            wakes::a_wake_is_written_under_a_current_lease_alone,
         }
     };
 }

@@ -17,7 +17,7 @@ use sqlx::Row;
 use store::postgres::{PostgresOptions, migrate};
 use store::{
     AUDIT_SECONDS, AskedSpace, AuditTrail, Lease, LostSpace, Replacement, SegmentKey, SegmentRow,
-    Store, Subscriptions, Suspended, Told, Written,
+    Store, Subscriptions, Suspended, Written,
 };
 
 use super::{Meddler, migrated, opened};
@@ -26,7 +26,6 @@ use crate::conformance::files_model::names;
 use crate::conformance::hosting::{ask, ask_no_more, asked, attached, noted, pass, read};
 use crate::conformance::model::{commit, keeping, stub, version};
 use crate::conformance::subscriptions::{at_revision, id, request, write};
-use crate::conformance::wakes::{heed, wake};
 use crate::conformance::{AN_HOUR, Database, carry, holder, new_space, space};
 use testkit::postgres_server::Server;
 
@@ -272,7 +271,7 @@ async fn take_every_step_of_hosting(store: &dyn Database, from: u32, count: u32)
     let lease = attached(store, from, from).await;
     let carry_space = space(from);
     let passed = from + 1..from + 1 + count;
-    for number in passed.clone() {
+    for number in passed {
         let written = keeping(vec![pass(number, number.into())]);
         commit(store, &lease, carry_space, written).await;
         let note = noted(from, number, number.into());
@@ -285,30 +284,11 @@ async fn take_every_step_of_hosting(store: &dyn Database, from: u32, count: u32)
         assert_eq!(store.changed_passes(lease.shard, 3).await.unwrap(), []);
         assert!(store.why_held(&space(number)).await.unwrap().is_some());
     }
-    let everywhere = wake("app.chat", None);
-    let somewhere = wake("app.chat", Some(&[(from + 1, Some("tag"))]));
-    for (number, wake) in [(from + count, &everywhere), (from + count + 1, &somewhere)] {
-        // In place of the last pass, and beside them.
-        heed(store, &lease, from, number, wake).await;
-    }
     narrow(store, &lease, from, count).await;
-    let passed: Vec<ContentId> = passed.map(space).collect();
-    assert!(!store.spaces_with_wakes(&passed).await.unwrap().is_empty());
-    let heard = store.wakes_in(&passed[0], &["app.chat"], 9).await.unwrap();
-    assert_eq!(heard.len(), 2);
-    for now in [0, 100] {
-        let told = heard.iter().map(|wake| Told {
-            carry_space,
-            version: passed[0],
-            key: wake.key.clone(),
-        });
-        let told: Vec<Told> = told.collect();
-        store.remember_told(&told, now, now + 1).await.unwrap();
-    }
     let of = store.subscriptions_of(&carry_space).await.unwrap();
     assert_eq!(of.len(), 1);
     let taken = store.room_taken(&carry_space).await.unwrap();
-    assert_eq!(taken.passed.len(), count as usize - 1);
+    assert_eq!(taken.passed.len(), count as usize);
     let place = |is_carried| {
         let mut passed = taken.passed.iter();
         passed.find(|it| it.is_carried == is_carried).unwrap().space
@@ -402,7 +382,7 @@ async fn every_table_of_entries_is_searched_by_an_index() {
     .fetch_all(&mut meddler.0)
     .await
     .unwrap();
-    assert_eq!(searched.len(), 31);
+    assert_eq!(searched.len(), 28);
     for row in searched {
         let table: String = row.get(0);
         let (gone_through, by_index): (i64, i64) = (row.get(1), row.get(2));
@@ -419,16 +399,16 @@ async fn every_table_of_entries_is_searched_by_an_index() {
 fn indexes_of(table: &str) -> i64 {
     match table {
         "versions" => 3,
-        // One migration goes through what is there, to check it and to fill a column, one to find wakes,
+        // One migration goes through what is there, to check it and to fill a column,
         // one to find files, and one to check it again.
-        "spaces" => 13 + 5,
+        "spaces" => 13 + 4,
         "subscriptions" => 5,
         // One finds those of which parts are there.
         "files" => 4 + 1,
         // One checks a new column.
         "carry_spaces" => 4 + 1,
         "passes" => 3,
-        "accepted_requests" | "audited_calls" | "changed_passes" | "suspended" | "told_wakes" => 2,
+        "accepted_requests" | "audited_calls" | "changed_passes" | "suspended" => 2,
         "collections" | "accounts" | "notes" | "store_writers" | "replaced_segments" => 2,
         _ => 1,
     }

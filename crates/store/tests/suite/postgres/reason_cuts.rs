@@ -10,7 +10,6 @@ use crate::conformance::hosting::{
 };
 use crate::conformance::model::{commit, keeping};
 use crate::conformance::subscriptions::id;
-use crate::conformance::wakes::wake;
 use crate::conformance::{Database, carry, lease_for, new_space, space};
 
 /// Has subscription 1 have a carry space in place of the one it has at revision 1, or none.
@@ -121,32 +120,6 @@ async fn a_pass_cut_at_any_statement_is_read_or_yet_to_be_read() {
         )
         .await;
     }
-}
-
-#[tokio::test]
-async fn a_wake_cut_at_any_statement_is_heeded_in_place_of_what_was_there_or_yet_to_be_read() {
-    let mut cuts = Cuts::start().await;
-    let wake = wake("app.chat", Some(&[(6, Some("tag"))]));
-    cuts.everywhere(
-        async |store| {
-            let lease = asking(store).await;
-            commit(store, &lease, space(1), keeping(vec![pass(7, 1)])).await;
-            lease
-        },
-        async |store, lease| {
-            let noted = noted(1, 7, 1);
-            store.write_wake(lease, &noted, &wake, LATER).await
-        },
-        async |store, lease| {
-            assert_eq!(held(store).await, [1, 6]);
-            let heard = store.wakes_in(&space(6), &["app.chat"], 9).await.unwrap();
-            assert_eq!(heard.len(), 1);
-            assert!(heard[0].tags.is_some());
-            let changed = store.changed_passes(lease.shard, 9).await.unwrap();
-            assert_eq!(changed, []);
-        },
-    )
-    .await;
 }
 
 #[tokio::test]

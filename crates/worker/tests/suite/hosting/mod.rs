@@ -4,4 +4,3 @@ mod carrier;
 mod holding;
 mod narrowing;
 mod passes;
-mod wakes;
