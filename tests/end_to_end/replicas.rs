@@ -150,13 +150,12 @@ impl Site {
     /// An account with a subscription that is paid, and whose carry space is in a shard.
     async fn subscriber(&self, host: Did, shard: Shard) -> Subscriber {
         let account = Account::new(&mut SystemRandomness).unwrap();
-        let (key, space) = loop {
-            let key = identity_key(&random_bytes::<32>(&mut SystemRandomness).unwrap());
-            let space = own_space::carry_space(&account, &host, &key.did()).unwrap();
-            if self.store.shard_of(&space.id()) == shard {
-                break (key, space);
-            }
-        };
+        let key = identity_key(&random_bytes::<32>(&mut SystemRandomness).unwrap());
+        let mut spaces =
+            (0..).map(|generation| own_space::carry_space(&account, &host, generation).unwrap());
+        let space = spaces
+            .find(|it| self.store.shard_of(&it.id()) == shard)
+            .unwrap();
         let id = SubscriptionId::Account(key.did());
         self.pay(id, now().seconds() + 24 * 60 * 60).await;
         Subscriber {

@@ -32,6 +32,8 @@ pub struct UsedHost {
     pub host: Did,
     /// What the subscription's key is made from: whoever has it asks the host in the account's name.
     pub seed: Zeroizing<[u8; 32]>,
+    /// The generation of its carry space, as [`carry_generation`] gives it.
+    pub generation: u64,
     /// When it was first used.
     pub since: String,
     /// Its name, as it last described itself.
@@ -74,13 +76,15 @@ impl UsedHost {
         }
     }
 
-    fn read(body: &Value) -> Option<UsedHost> {
+    fn read(registry: &Replica, body: &Value) -> Option<UsedHost> {
         let body = body.as_object()?;
         let text = |name| body.get(name).and_then(Value::as_str);
         let owned = |name| text(name).map(str::to_owned);
+        let host = Did::parse(text("host")?).ok()?;
         Some(UsedHost {
             url: owned("url")?,
-            host: Did::parse(text("host")?).ok()?,
+            host,
+            generation: carry_generation(registry, &host),
             seed: Zeroizing::new(base64url::decode_exact(text("seed")?).ok()?),
             since: owned("since").unwrap_or_default(),
             name: owned("name").unwrap_or_default(),
@@ -122,7 +126,7 @@ impl fmt::Debug for UsedHost {
 pub fn used_hosts(registry: &Replica) -> Vec<UsedHost> {
     let records = registry.records(Some(HOSTING)).into_iter();
     let hosts = records.filter_map(|record| {
-        let host = read(&record.body, UsedHost::read)?;
+        let host = read(&record.body, |body| UsedHost::read(registry, body))?;
         (record.key == hosting_key(&host.url)).then_some(host)
     });
     hosts.collect()
@@ -131,7 +135,7 @@ pub fn used_hosts(registry: &Replica) -> Vec<UsedHost> {
 /// The host at `origin`, if the account uses it.
 pub fn used_host(registry: &Replica, origin: &str) -> Option<UsedHost> {
     let record = registry.record(&hosting_key(origin))?;
-    read(&record.body, UsedHost::read).filter(|host| host.url == origin)
+    read(&record.body, |body| UsedHost::read(registry, body)).filter(|host| host.url == origin)
 }
 
 /// Keeps what there is to keep of a host; `None` where the registry says it already.
@@ -159,37 +163,44 @@ pub fn drop_host(
     registry.settle(HOSTING, &hosting_key(origin), None, now)
 }
 
-/// The invite by which a host was given this carry space.
-pub fn carry_invite(registry: &Replica, carry_space: &ContentId) -> Option<String> {
-    let record = registry.record(&carrier_key(carry_space))?;
-    read(&record.body, |body| {
-        let invite = body.as_object()?.get("invite")?.as_str()?;
-        Some(invite.to_owned())
-    })
+/// The generation of the carry space to use with a host: the latest, or the next if that was removed.
+pub fn carry_generation(registry: &Replica, host: &Did) -> u64 {
+    let host = host.to_string();
+    let generation = |body: &Value| {
+        let body = body.as_object()?;
+        let generation = body.get("gen").and_then(Value::whole_number).unwrap_or(0);
+        (body.get("did")?.as_str()? == host)
+            .then(|| generation + u64::from(body.contains("removed")))
+    };
+    let records = registry.records(Some(CARRIERS)).into_iter();
+    records
+        .filter_map(|it| read(&it.body, generation))
+        .max()
+        .unwrap_or(0)
 }
 
-/// Notes that a host is given a carry space by an invite.
+/// Records a host as a carrier (06 §4.2).
 ///
 /// # Errors
 /// [`WriteError`].
 pub fn keep_carrier(
     registry: &mut Replica,
     carry_space: &ContentId,
-    invite: &str,
     host: &UsedHost,
     now: UnixTime,
 ) -> Result<Option<Version>, WriteError> {
-    let body = Object::from([
-        ("space", carry_space.to_string()),
-        ("invite", invite.to_owned()),
+    let mut body = Object::from([
         ("did", host.host.to_string()),
         ("name", host.name.clone()),
         ("since", host.since.clone()),
     ]);
+    if host.generation > 0 {
+        body.insert("gen", host.generation);
+    }
     registry.settle(CARRIERS, &carrier_key(carry_space), Some(body.into()), now)
 }
 
-/// Notes that nobody is given a carry space any more.
+/// Marks a carrier as removed. The record stays, so that its generation is not reused.
 ///
 /// # Errors
 /// [`WriteError`].
@@ -198,7 +209,15 @@ pub fn drop_carrier(
     carry_space: &ContentId,
     now: UnixTime,
 ) -> Result<Option<Version>, WriteError> {
-    registry.settle(CARRIERS, &carrier_key(carry_space), None, now)
+    let key = carrier_key(carry_space);
+    let body = registry
+        .record(&key)
+        .and_then(|it| read(&it.body, |body| body.as_object().cloned()));
+    let Some(mut body) = body.filter(|body| !body.contains("removed")) else {
+        return Ok(None);
+    };
+    body.insert("removed", now.to_string());
+    registry.settle(CARRIERS, &key, Some(body.into()), now)
 }
 
 fn read<T>(body: &Opened, read: impl FnOnce(&Value) -> Option<T>) -> Option<T> {

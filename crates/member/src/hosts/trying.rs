@@ -51,7 +51,7 @@ impl Trial {
             host: described.did,
             key,
         };
-        let carry_space = own_space::carry_space(account, &trial.host, &trial.key.did())?;
+        let carry_space = own_space::carry_space(account, &trial.host, 0)?;
         let mut carry = new_device(&carry_space, account)?;
         let carry_key = carry_space.current_key();
         let carry_key = carry_key.context("expected the key of a space just made")?;

@@ -9,6 +9,7 @@ use member::entry::Purpose;
 use member::folder::MemberFolder;
 use member::hosts::own_space;
 use member::hosts::registry::used_hosts;
+use member::space::Opened;
 use minca_record::content_id::ContentId;
 
 use crate::carrier::{Carrier, Fate};
@@ -155,7 +156,12 @@ async fn assert_left(folder: &Path) {
         assert_ne!(entry.purpose, Purpose::Carry);
         let replica = folder.replica(&entry).unwrap();
         assert!(used_hosts(&replica).is_empty());
-        assert!(replica.records(Some("sys.carrier")).is_empty());
+        for carrier in replica.records(Some("sys.carrier")) {
+            let Opened::Body(body) = carrier.body else {
+                panic!("expected a readable carrier");
+            };
+            assert!(body.as_object().unwrap().contains("removed"));
+        }
     }
 }
 

@@ -153,7 +153,7 @@ pub(super) fn carry_entry(
     host: &UsedHost,
     node: &str,
 ) -> anyhow::Result<SpaceEntry> {
-    let space = own_space::carry_space(folder.account(), &host.host, &host.key().did())?;
+    let space = own_space::carry_space(folder.account(), &host.host, host.generation)?;
     match folder.space(space.id()) {
         Err(FolderError::NoSpace(_)) => {
             let entry = SpaceEntry {
@@ -232,7 +232,7 @@ pub(super) async fn close_what_is_left(
     let hosts = used_hosts(&registry);
     let account = folder.account();
     let in_use = hosts.iter().map(|host| {
-        let space = own_space::carry_space(account, &host.host, &host.key().did())?;
+        let space = own_space::carry_space(account, &host.host, host.generation)?;
         Ok(space.id())
     });
     let in_use: BTreeSet<ContentId> = in_use.collect::<anyhow::Result<_>>()?;

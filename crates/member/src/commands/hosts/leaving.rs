@@ -1,20 +1,27 @@
 //! `holdfast member host leave`: the host lets go, and nothing here knows of it any more.
 
 use std::io::Write;
+use std::time::Duration;
 
 use anyhow::bail;
 
-use super::carrying::{carry_entry, open_own, registry_entry, sync_there_no_more};
+use super::carrying::{
+    carry_entry, close_what_is_left, open_own, registry_entry, sync_there_no_more,
+};
 use super::standing::day;
 use super::{LeaveArgs, typed_origin, with_advice};
 use crate::clock::UnixTime;
 use crate::commands::changing::explained;
+use crate::commands::level::Patience;
 use crate::commands::plain;
 use crate::folder::MemberFolder;
 use crate::hosts::call::HostClient;
 use crate::hosts::own_space;
 use crate::hosts::passes::close_carry_space;
 use crate::hosts::registry::{drop_carrier, drop_host, used_host};
+
+/// How long to wait for the host to take `carry:closed`. A later sync retries.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn leave(
     folder: &mut MemberFolder,
@@ -58,7 +65,7 @@ pub(super) async fn leave(
 
     // What a later try goes by goes last of all. A carry space that is left then is forgotten with the
     // next sync.
-    let carry = own_space::carry_space(folder.account(), &host.host, &host.key().did())?.id();
+    let carry = own_space::carry_space(folder.account(), &host.host, host.generation)?.id();
     if let Some(node) = host.node() {
         let entry = carry_entry(folder, &host, &node)?;
         let mut replica = open_own(folder, &entry, out)?;
@@ -68,7 +75,9 @@ pub(super) async fn leave(
     explained(drop_carrier(&mut registry, &carry, UnixTime::now()))?;
     explained(drop_host(&mut registry, &origin, UnixTime::now()))?;
     if detached.is_ok() {
-        folder.forget_space(carry)?;
+        // Devices that subscribed concurrently may have attached the carry space under another key too.
+        drop(registry);
+        close_what_is_left(folder, Patience::new(CLOSE_TIMEOUT), out).await?;
     }
     writeln!(out, "This account's spaces aren't synced there any more.")?;
     if detached.is_err() {

@@ -2,7 +2,7 @@
 //! with the host.
 //!
 //! Each step is kept before the next begins, and looks at what is kept first. The subscription's seed
-//! is drawn once and kept before anyone hears of it; the carry space follows from it.
+//! is drawn once and kept before anyone hears of it.
 
 use std::io::Write;
 use std::time::Duration;
@@ -10,7 +10,6 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use hosting::description::MAX_HOST_NAME;
 use hosting::device::DescribedHost;
-use minca_access::{Invite, check_invitation};
 use minca_record::url::NodeUrl;
 use zeroize::Zeroizing;
 
@@ -28,12 +27,17 @@ use crate::entry::{Purpose, SpaceEntry};
 use crate::folder::{MemberFolder, pinned};
 use crate::hosts::call::HostClient;
 use crate::hosts::own_space;
-use crate::hosts::registry::{UsedHost, carry_invite, keep_carrier, keep_host, used_host};
+use crate::hosts::registry::{
+    UsedHost, carry_generation, drop_carrier, keep_carrier, keep_host, used_host,
+};
 use crate::randomness::{SystemRandomness, random_bytes};
 use crate::replica::Replica;
 
 /// What a host says of itself is cut off here, in characters.
 const MAX_SHOWN: usize = 200;
+
+/// Closed carry spaces skipped in one run.
+const MAX_CLOSED_GENERATIONS: u64 = 8;
 
 pub(super) async fn use_host(
     folder: &mut MemberFolder,
@@ -54,10 +58,24 @@ pub(super) async fn use_host(
     let mut registry = registry_of(folder, &pinned(&peer, described.did), patience, out).await?;
 
     let mut host = keep_seed(&mut registry, &origin, &described, peer)?;
-    let invite = keep_invite(folder, &mut registry, &host, out)?;
     let subscriber = client.subscriber(host.host, host.key());
-    let attached = subscriber.attach(&folder.account().did(), &invite).await;
-    let attached = attached.map_err(|error| with_advice(error, folder, Some(&host)))?;
+    let last_generation = host.generation + MAX_CLOSED_GENERATIONS;
+    let attached = loop {
+        let invite = keep_invite(folder, &mut registry, &host, out)?;
+        let attached = subscriber.attach(&folder.account().did(), &invite).await;
+        let attached = attached.map_err(|error| with_advice(error, folder, Some(&host)))?;
+        if attached.status.is_carrying {
+            break attached;
+        }
+        ensure!(
+            host.generation < last_generation,
+            "the host accepts carry spaces but does not carry them: ask its operator"
+        );
+        // Another device closed this generation, and this one has not seen its registry.
+        let closed = own_space::carry_space(folder.account(), &host.host, host.generation)?;
+        explained(drop_carrier(&mut registry, &closed.id(), UnixTime::now()))?;
+        host.generation += 1;
+    };
     host.take_receipt(&attached.receipt, &attached.status);
     explained(keep_host(&mut registry, &host, UnixTime::now()))?;
     drop(registry);
@@ -142,6 +160,7 @@ fn keep_seed(
         None => UsedHost {
             url: origin.to_owned(),
             host: described.did,
+            generation: carry_generation(registry, &described.did),
             seed: Zeroizing::new(random_bytes(&mut SystemRandomness)?),
             since: now.to_string(),
             name: String::new(),
@@ -167,8 +186,7 @@ fn check_did(host: &UsedHost, described: &DescribedHost) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The invite by which the host gets the carry space: the one it was given before, while the space's key
-/// is the same.
+/// Records the host as a carrier and makes an invite to its carry space.
 fn keep_invite(
     folder: &mut MemberFolder,
     registry: &mut Replica,
@@ -181,16 +199,8 @@ fn keep_invite(
     let now = UnixTime::now();
     let key = carry.space().current_key().cloned();
     let key = key.context("this device lacks the key of its own carry space")?;
-    let known = carry_invite(registry, &id).filter(|invite| {
-        let invitation =
-            Invite::parse(invite).and_then(|invite| check_invitation(invite, now.seconds()));
-        invitation.is_ok_and(|invitation| invitation.key.as_ref() == Some(&key))
-    });
-    if let Some(known) = known {
-        return Ok(known);
-    }
     let invite = own_space::invite_to(&mut carry, &key, now)?;
-    explained(keep_carrier(registry, &id, &invite, host, now))?;
+    explained(keep_carrier(registry, &id, host, now))?;
     Ok(invite)
 }
 
