@@ -11,6 +11,8 @@ CREATE TABLE carry_spaces (
     carry        bytea PRIMARY KEY CHECK (octet_length(carry) = 32),
     -- The DID of the account whose it is.
     account      text COLLATE "C" NOT NULL,
+    -- When a status first reported it at its quota, in seconds since 1970; NULL while below.
+    full_since   bigint,
     -- What the space is made anew from, should it have been deleted.
     read_key     text COLLATE "C",
     constitution bytea NOT NULL
@@ -27,10 +29,6 @@ CREATE TABLE passes (
     waits         boolean NOT NULL,
     -- Whether the carry space's subscriptions have the space take in no more.
     freezes       boolean NOT NULL DEFAULT false,
-    -- Whether its read key is the first of the constitution,
-    has_first_key boolean NOT NULL,
-    -- and whether the space's history was seen to name it, or needs none.
-    is_key_known  boolean NOT NULL,
     carry         bytea NOT NULL,
     -- The space it names.
     space         bytea NOT NULL CHECK (octet_length(space) = 32),
@@ -41,7 +39,7 @@ CREATE TABLE passes (
     PRIMARY KEY (carry, key)
 );
 
-CREATE INDEX passes_by_space ON passes (space, waits, has_first_key DESC, pass);
+CREATE INDEX passes_by_space ON passes (space, waits);
 CREATE INDEX passes_short_of_room ON passes (carry) WHERE waits OR freezes;
 
 -- Records of attached carry spaces that may be passes, and were written since they were last read.
@@ -92,6 +90,11 @@ ALTER TABLE spaces
     ADD COLUMN delete_at bigint;
 UPDATE spaces SET by_operator = false WHERE NOT carried;
 
+-- The record key of its passes, by which an unreadable pass is matched to it. Set when the space is
+-- restored or loses a pass; until then the row in `passes` gives the match.
+ALTER TABLE spaces ADD COLUMN pass_key text COLLATE "C";
+
+CREATE INDEX spaces_by_pass_key ON spaces (pass_key) WHERE pass_key IS NOT NULL;
 CREATE INDEX spaces_unexplained ON spaces (space) WHERE is_unexplained;
 CREATE INDEX spaces_given_up ON spaces (shard, delete_at, space) WHERE delete_at IS NOT NULL;
 

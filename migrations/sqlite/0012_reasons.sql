@@ -11,6 +11,8 @@ CREATE TABLE carry_spaces (
     is_suspended INTEGER NOT NULL CHECK (is_suspended IN (0, 1)),
     -- Whether its spaces take far more than they may.
     is_far_over  INTEGER NOT NULL DEFAULT 0 CHECK (is_far_over IN (0, 1)),
+    -- When a status first reported it at its quota, in seconds since 1970; NULL while below.
+    full_since   INTEGER,
     -- What the space is made anew from, should it have been deleted.
     read_key     TEXT,
     constitution BLOB    NOT NULL
@@ -32,16 +34,12 @@ CREATE TABLE passes (
     waits         INTEGER NOT NULL CHECK (waits IN (0, 1)),
     -- Whether the carry space's subscriptions have the space take in no more.
     freezes       INTEGER NOT NULL DEFAULT 0 CHECK (freezes IN (0, 1)),
-    -- Whether its read key is the first of the constitution,
-    has_first_key INTEGER NOT NULL CHECK (has_first_key IN (0, 1)),
-    -- and whether the space's history was seen to name it, or needs none.
-    is_key_known  INTEGER NOT NULL CHECK (is_key_known IN (0, 1)),
     read_key      TEXT,
     constitution  BLOB    NOT NULL,
     UNIQUE (carry, key)
 ) STRICT;
 
-CREATE INDEX passes_by_space ON passes (space, waits, has_first_key DESC);
+CREATE INDEX passes_by_space ON passes (space, waits);
 CREATE INDEX passes_short_of_room ON passes (carry) WHERE waits = 1 OR freezes = 1;
 
 -- Records of attached carry spaces that may be passes, and were written since they were last read.
@@ -57,6 +55,8 @@ CREATE TABLE changed_passes (
     again   INTEGER NOT NULL DEFAULT 0 CHECK (again IN (0, 1)),
     UNIQUE (carry, key)
 ) STRICT;
+
+CREATE INDEX changed_passes_by_carry ON changed_passes (carry);
 
 -- Whom the operator shut out.
 CREATE TABLE suspended (
@@ -86,6 +86,11 @@ ALTER TABLE spaces ADD COLUMN keep_until INTEGER;
 -- That time while nobody asks for it at all; else NULL.
 ALTER TABLE spaces ADD COLUMN delete_at INTEGER;
 
+-- The record key of its passes, by which an unreadable pass is matched to it. Set when the space is
+-- restored or loses a pass; until then the row in `passes` gives the match.
+ALTER TABLE spaces ADD COLUMN pass_key TEXT;
+
+CREATE INDEX spaces_by_pass_key ON spaces (pass_key) WHERE pass_key IS NOT NULL;
 CREATE INDEX spaces_unexplained ON spaces (space) WHERE is_unexplained = 1;
 CREATE INDEX spaces_given_up ON spaces (shard, delete_at, space) WHERE delete_at IS NOT NULL;
 

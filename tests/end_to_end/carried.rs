@@ -7,15 +7,20 @@ use holdfast::admin_client::AdminClient;
 use holdfast::host::LinkKind;
 use holdfast::restore;
 use holdfast::subscriptions::SweepReport;
+use hosting::names::PASSES;
 use hyper::Method;
+use member::client::{Connection, Options};
 use member::commands::{MemberArgs, run};
 use member::entry::Purpose;
 use member::folder::MemberFolder;
 use member::hosts::call::HostClient;
 use member::hosts::own_space;
+use member::hosts::passes::close_carry_space;
 use member::hosts::registry::used_hosts;
+use member::replica::Replica;
+use minca_record::json::Object;
 
-use crate::kit::{Kit, WAIT};
+use crate::kit::{Kit, WAIT, now};
 use crate::restoring::lose_the_database;
 
 #[derive(Parser)]
@@ -203,5 +208,80 @@ async fn paid_time_is_given_up_by_nobody_who_doesnt_say_so() {
     let status = member(&device, &["host", "status"]).await;
     assert!(status.contains("spaces   2"), "{status}");
     member(&device, &["host", "leave", &url, "--give-up-paid-time"]).await;
+    kit.finish().await;
+}
+
+/// Changes the device's first carry space and sends the result to the host.
+async fn edit_carry_space(kit: &Kit, device: &Path, edit: impl FnOnce(&mut Replica)) {
+    let folder = MemberFolder::open(device).unwrap();
+    let carry = own_space::carry_space(folder.account(), &kit.host().did(), 0).unwrap();
+    let mut carry = folder.replica(&folder.space(carry.id()).unwrap()).unwrap();
+    edit(&mut carry);
+    let mut connection = Connection::open(&kit.url(), &mut carry, Options::default())
+        .await
+        .unwrap();
+    let is_stored = |it: &Replica| it.holdings().unconfirmed(&it.device().did()).is_empty();
+    connection.drive(&mut carry, WAIT, is_stored).await.unwrap();
+    connection.close(&mut carry).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn spaces_with_unreadable_passes_survive_a_restore() {
+    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
+    let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
+    let url = format!("http://{}", kit.host().listening());
+    let temporary = tempfile::tempdir().unwrap();
+    let device = temporary.path().join("device");
+    member(&device, &["init"]).await;
+    member(&device, &["found", "Notes"]).await;
+    member(&device, &["host", "use", &url]).await;
+    edit_carry_space(&kit, &device, |carry| {
+        for pass in carry.records(Some(PASSES)) {
+            let future = Object::from([("v", 3u32)]);
+            carry
+                .settle(PASSES, &pass.key, Some(future.into()), now())
+                .unwrap();
+        }
+    })
+    .await;
+
+    kit.stop().await;
+    lose_the_database(&kit);
+    restore::run(&kit.config(), false).await.unwrap();
+    kit.restart().await;
+    assert!(sweep(&kit).await.ran);
+    // The registry, the carry space and the notes.
+    assert_eq!(kit.host().worker().carried(None, 9).await.unwrap().len(), 3);
+    keep_secret(&mut kit, &device);
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closed_carry_space_is_replaced_by_the_next_generation() {
+    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
+    let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
+    let url = format!("http://{}", kit.host().listening());
+    let temporary = tempfile::tempdir().unwrap();
+    let device = temporary.path().join("device");
+    member(&device, &["init"]).await;
+    let use_host = async |generation| {
+        member(&device, &["host", "use", &url]).await;
+        let folder = MemberFolder::open(&device).unwrap();
+        let carry = own_space::carry_space(folder.account(), &kit.host().did(), generation)
+            .unwrap()
+            .id();
+        let hosted = kit.host().worker().carried(None, 9).await.unwrap();
+        assert!(hosted.iter().any(|it| it.space == carry), "{generation}");
+    };
+    use_host(0).await;
+    // Closed without the registry knowing, as by another device.
+    edit_carry_space(&kit, &device, |carry| {
+        close_carry_space(carry, now()).unwrap();
+    })
+    .await;
+    use_host(1).await;
+    member(&device, &["host", "leave", &url]).await;
+    use_host(2).await;
+    keep_secret(&mut kit, &device);
     kit.finish().await;
 }

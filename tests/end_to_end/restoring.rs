@@ -1,6 +1,6 @@
 //! A host whose database is lost, and that has all of it back from its bucket.
 
-use holdfast::host::LinkKind;
+use holdfast::host::{Host, HostError, LinkKind};
 use holdfast::restore;
 use member::identity::Account;
 use member::space::Space;
@@ -94,16 +94,15 @@ async fn comes_back(mut kit: Kit) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn spaces_that_only_the_bucket_knows_are_told_of_and_stay_there() {
+async fn a_host_with_a_lost_database_refuses_to_start_until_it_is_restored() {
     let mut kit = Kit::start(LinkKind::Channel).await;
     for _ in 0..2 {
         kit.carry(&found(Visibility::Public).1).await;
     }
     kit.stop().await;
     lose_the_database(&kit);
-    kit.restart().await;
-    kit.carry(&found(Visibility::Public).1).await;
-    kit.stop().await;
+    let refused = Box::pin(Host::start(&kit.config(), LinkKind::Channel)).await;
+    assert!(matches!(refused, Err(HostError::NeedsRestore)));
     let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
     program.args(["verify", "--data"]).arg(kit.config().data);
     let output = program.output().await.unwrap();
@@ -114,12 +113,9 @@ async fn spaces_that_only_the_bucket_knows_are_told_of_and_stay_there() {
     );
 
     let restored = restore::run(&kit.config(), false).await.unwrap();
-    assert_eq!((restored.listed, restored.lost), (3, 2));
+    assert_eq!((restored.listed, restored.lost), (2, 2));
     kit.restart().await;
-    let warnings = kit.look_back().await;
-    // Only where the database held nothing.
-    assert_eq!(warnings.len(), 1, "{warnings:?}");
-    assert!(warnings[0].contains("`holdfast restore`"), "{warnings:?}");
+    kit.finish().await;
 }
 
 /// A host that holds a space with one note, and was stopped.

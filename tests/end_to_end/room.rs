@@ -61,10 +61,7 @@ async fn who_takes_too_much_hears_of_it_and_makes_room_by_deleting() {
     kit.secret(subscription);
     let bytes = bytes.as_u64().unwrap();
     assert!(bytes > 120_000, "{roomy}");
-    assert_eq!(
-        (&roomy["full"], &roomy["frozen"]),
-        (&json!(false), &json!(0))
-    );
+    assert_eq!(roomy["full"], false);
 
     // A file that there is no room for isn't begun, and others are.
     set_quota(&kit, subscription, bytes + 50_000).await;
@@ -73,7 +70,7 @@ async fn who_takes_too_much_hears_of_it_and_makes_room_by_deleting() {
 
     set_quota(&kit, subscription, bytes * 3 / 4).await;
     let full = status(&device).await;
-    assert_eq!((&full["full"], &full["frozen"]), (&json!(true), &json!(0)));
+    assert_eq!(full["full"], true);
     // What is carried is synced as ever; another space waits.
     member(&device, &["write", "app.note", "\"while it is full\""]).await;
     member(&device, &["sync"]).await;
@@ -81,8 +78,6 @@ async fn who_takes_too_much_hears_of_it_and_makes_room_by_deleting() {
     refuses_a_file(&device, "a picture").await;
 
     set_quota(&kit, subscription, bytes / 3).await;
-    let frozen = status(&device).await;
-    assert_eq!(frozen["frozen"], json!(1), "{frozen}");
     let key = written["key"].as_str().unwrap();
     member(&device, &["delete", key]).await;
     member(&device, &["sync"]).await;
@@ -93,10 +88,7 @@ async fn who_takes_too_much_hears_of_it_and_makes_room_by_deleting() {
     // Measured anew, there is room, and what was passed over is taken in.
     set_quota(&kit, subscription, bytes / 3).await;
     let thawed = status(&device).await;
-    assert_eq!(
-        (&thawed["full"], &thawed["frozen"]),
-        (&json!(false), &json!(0))
-    );
+    assert_eq!(thawed["full"], false);
     member(&device, &["sync"]).await;
     put(&device, "a picture", "20").await.unwrap();
     kit.finish().await;

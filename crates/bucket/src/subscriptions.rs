@@ -87,6 +87,19 @@ impl Bucket {
         up_to_an_error(found.filter_map(async |read| read).boxed())
     }
 
+    /// The bucket's copy of a subscription.
+    ///
+    /// # Errors
+    /// [`BucketError::NotFound`] if there is none, [`BucketError::BadDocument`] if it is unreadable, or the
+    /// bucket's failure.
+    pub async fn get_subscription(
+        &self,
+        id: &SubscriptionId,
+        secret: &BucketSecret,
+    ) -> Result<Subscription, BucketError> {
+        self.read_subscription(&document_name(id), secret).await
+    }
+
     /// A subscription's document, read again where it came damaged.
     async fn read_subscription(
         &self,

@@ -23,7 +23,6 @@ use crate::loading::Turn;
 use crate::party::PeerTurns;
 use crate::peer::Peer;
 use crate::presence::Presence;
-use crate::read_key::SaidKey;
 use crate::refusals::Refusals;
 use crate::rows::{Found, Terms};
 use crate::standing::Judge;
@@ -47,7 +46,6 @@ pub struct Engine {
     /// A commit that was to write a read key seemed to fail and may have landed: the stored one
     /// may be another, until one is written.
     pub(crate) is_stored_read_key_unsure: bool,
-    pub(crate) said_key: SaidKey,
     /// Boxed, since a map takes room for eleven at once and most spaces have one peer.
     pub(crate) peers: BTreeMap<PeerId, Box<Peer>>,
     pub(crate) allowances: Allowances,
@@ -163,7 +161,6 @@ impl Engine {
             read_key,
             is_read_key_in_doubt: true,
             is_stored_read_key_unsure: false,
-            said_key: SaidKey::default(),
             peers: BTreeMap::new(),
             allowances: Allowances::per_minute(config.work_per_minute),
             collections: Collections::new(sums),
@@ -277,7 +274,6 @@ impl Engine {
         let others = [
             self.peers_wake,
             self.allowances.next_wake(),
-            self.said_key.due,
             self.reading.until(),
             self.committing.until(),
             self.keeping_files.until(),
@@ -539,7 +535,6 @@ impl Engine {
             }
             self.fetching.is_changed = true;
         }
-        self.look_at_said_key(now);
         self.tick_files(now);
         let idle_at = self.item_sets.idle_at(self.config.items_idle);
         if idle_at.is_some_and(|at| at <= now) {

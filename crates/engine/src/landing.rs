@@ -59,6 +59,22 @@ impl Engine {
         true
     }
 
+    /// Adds the history's current read key to the next batch if it changed (04 §6.3). Skipped during a
+    /// commit, so that the batch holds every uncommitted access change that the judge knows.
+    fn follow_read_key(&mut self) {
+        if self.intake.landing.is_some() {
+            return;
+        }
+        self.is_read_key_in_doubt = false;
+        let Some(known) = self.read_key else {
+            return;
+        };
+        let current = self.judge.read_key(&known);
+        if current != known || self.is_stored_read_key_unsure {
+            self.intake.group.batch.read_key(current);
+        }
+    }
+
     /// A commit landed, or didn't.
     pub(crate) fn committed(&mut self, job: JobId, outcome: Result<(), StoreFailure>, now: Millis) {
         match outcome {

@@ -51,7 +51,6 @@ mod peer;
 mod pending;
 mod presence;
 mod rate;
-mod read_key;
 mod reads;
 mod refusals;
 mod remembered;

@@ -107,7 +107,6 @@ pub(crate) struct BatchBuilder {
     withheld: BTreeSet<ContentId>,
     released: HashMap<ContentId, Vec<NamedFile>>,
     read_key: Option<Did>,
-    was_read_key_made_up: bool,
 }
 
 impl BatchBuilder {
@@ -122,10 +121,9 @@ impl BatchBuilder {
             && self.read_key.is_none()
     }
 
-    /// Sets the key readers prove, in place of one that may be made up.
-    pub(crate) fn read_key(&mut self, read_key: Did, was_made_up: bool) {
+    /// Sets the key readers prove.
+    pub(crate) fn read_key(&mut self, read_key: Did) {
         self.read_key = Some(read_key);
-        self.was_read_key_made_up = was_made_up;
     }
 
     /// Keeps a version not held before.
@@ -202,7 +200,6 @@ impl BatchBuilder {
             withheld: builder.withheld.into_iter().collect(),
             released: by_version(builder.released),
             read_key: builder.read_key,
-            was_read_key_made_up: builder.was_read_key_made_up,
         }
     }
 }

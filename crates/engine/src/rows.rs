@@ -243,8 +243,6 @@ pub struct Batch {
     /// The key readers of the private space prove from now on (04 §6.3), where the
     /// batch's access changes make it another.
     pub read_key: Option<Did>,
-    /// Whether the one that they proved until now was never the space's, but made up.
-    pub was_read_key_made_up: bool,
 }
 
 impl Batch {
@@ -294,8 +292,6 @@ pub struct OpenedSpace {
     pub access: Vec<StoredVersion>,
     /// What the host takes in of it.
     pub terms: Terms,
-    /// Whether only those say its read key who have it carried: the history wasn't asked yet.
-    pub is_read_key_said: bool,
 }
 
 /// What a host takes in of a space, for whom it holds it.

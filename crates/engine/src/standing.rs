@@ -292,7 +292,7 @@ impl Judge {
     }
 
     /// Whether a read key is or was one of the space's.
-    pub(crate) fn has_made(&self, read_key: &Did) -> bool {
+    fn has_made(&self, read_key: &Did) -> bool {
         self.constitution.read_key() == Some(read_key)
             || self
                 .made_read_keys
@@ -301,10 +301,10 @@ impl Judge {
 
     /// The read key peers must prove, where the one they must prove so far is `known`:
     /// the current one, unless nothing in the history ever made the known one, which
-    /// then is behind whoever said it (04 §13.3): or they made it up, if that `is_doubted`.
-    pub(crate) fn read_key(&mut self, known: &Did, is_doubted: bool) -> Did {
+    /// then is behind the operator who configured it.
+    pub(crate) fn read_key(&mut self, known: &Did) -> Did {
         let spelled = Text::from(known.to_string());
-        let is_made = is_doubted || self.has_made(known);
+        let is_made = self.has_made(known);
         let current = self.history.read_keys().pop();
         let current = current.filter(|current| is_made && *current != spelled);
         current
@@ -392,12 +392,12 @@ impl Judge {
         )
     }
 
-    /// A version that is stored in one of the space's own collections and says no access change, if
-    /// it counts as the history is now (03 §5.1): no rules but membership are for these.
-    pub fn counting(&mut self, stored: &StoredVersion) -> Option<Checked> {
+    /// Decodes a stored `sys.*` version that is not an access change, and says whether it stands under
+    /// the current history (03 §5.1). `None` if it cannot be decoded.
+    pub fn judge_stored(&mut self, stored: &StoredVersion) -> Option<(Checked, bool)> {
         let checked = kept(stored, &mut Dids::default())?;
-        let judgement = self.judgement(&checked, &checked.root);
-        (judgement.verdict == Verdict::Stands).then_some(checked)
+        let stands = self.judgement(&checked, &checked.root).verdict == Verdict::Stands;
+        Some((checked, stands))
     }
 
     /// Why a version that is stored would not be taken in by the history as it is now, by

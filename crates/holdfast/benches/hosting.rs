@@ -149,7 +149,6 @@ async fn pass(store: &SqliteStore, lease: &Lease, carry: u64, number: u64) {
     };
     let asked = AskedSpace {
         space: new_space(space),
-        has_first_key: true,
         waits: false,
     };
     let written = store.write_pass(lease, &read, Some(&asked), NOW);

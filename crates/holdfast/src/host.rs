@@ -63,6 +63,12 @@ pub enum HostError {
     /// The settings have subscriptions on terms that no host may have.
     #[error(transparent)]
     Hosting(#[from] HostingConfigError),
+    /// The database is empty and the bucket is not.
+    #[error(
+        "the bucket lists spaces that the database does not know, and serving now would make clients \
+         drop this host: run `holdfast restore` first, or check the database and bucket settings"
+    )]
+    NeedsRestore,
     /// The port can't be had.
     #[error("can't listen on {address}: {source}")]
     Listen {
@@ -129,10 +135,8 @@ impl Host {
         let bucket = open_bucket(config).await?;
         bucket.probe().await?;
         let (key, made) = open_key(config, &*store, &bucket).await?;
-        if lists_what_is_lost(&*store, &bucket).await? {
-            tracing::warn!(
-                "the bucket lists spaces as held, and the database has none: `holdfast restore` has it know them"
-            );
+        if lists_what_is_lost(&database, &bucket).await? {
+            return Err(HostError::NeedsRestore);
         }
         let did = key.did();
         let addresses = AddressList::start(Arc::clone(database.hosting())).await?;
@@ -420,12 +424,16 @@ pub async fn open_key(
 /// Whether the database holds nothing and the bucket lists what it held. One that holds
 /// anything asks the bucket for nothing here: `holdfast verify` holds the two against each
 /// other.
-async fn lists_what_is_lost(store: &dyn Store, bucket: &Bucket) -> Result<bool, HostError> {
-    if !store.carried(None, 1).await?.is_empty() {
+async fn lists_what_is_lost(database: &Database, bucket: &Bucket) -> Result<bool, HostError> {
+    if !database.store().carried(None, 1).await?.is_empty() {
         return Ok(false);
     }
     let first = bucket.carried_spaces().next().await;
-    Ok(first.transpose()?.is_some())
+    let Some(listed) = first.transpose()? else {
+        return Ok(false);
+    };
+    // The bucket may still list a space that the database knows and no longer hosts.
+    Ok(database.hosting().why_held(&listed).await?.is_none())
 }
 
 async fn listen(address: SocketAddr) -> Result<TcpListener, HostError> {

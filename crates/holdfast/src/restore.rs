@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, HashMap};
 use anyhow::{Result, bail};
 use bucket::{BucketError, Carried};
 use futures::StreamExt;
-use hosting::policy::Policy;
 use minca_record::content_id::ContentId;
 use store::{Lease, LostSpace, NewSpace, Shard, Store};
 
@@ -108,9 +107,8 @@ async fn restore(config: &Config, database: &Database, all: bool) -> Result<Rest
     }
     // After the spaces, so that none is held for a moment without what is known of it.
     let secret = bucket_secret_in(&config.host_key_file())?;
-    let rules = Policy::paid().carry_spaces;
     let (hosting, now) = (&**database.hosting(), seconds_since_1970());
-    let known = subscriptions::restore(hosting, &bucket, &secret, rules, now).await?;
+    let known = subscriptions::restore(hosting, &bucket, &secret, now).await?;
     restored.subscriptions = known.listed;
     restored.lost_subscriptions = known.lost;
     restored.unreadable += known.unreadable;

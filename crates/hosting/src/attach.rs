@@ -8,7 +8,7 @@ use minca_record::json::{self, MESSAGE_DEPTH, Object, Value};
 use thiserror::Error;
 
 use crate::carry_space::CarrySpace;
-use crate::policy::{CarrySpaceRules, Policy};
+use crate::policy::Policy;
 use crate::subscription::{Carry, State, Subscription, SubscriptionId};
 
 /// The longest invite to a carry space, in characters.
@@ -43,8 +43,6 @@ pub struct Attached {
 pub struct InvitedSpace {
     /// Its constitution.
     pub constitution: Constitution,
-    /// The read key to let readers in on until its history is known.
-    pub read_key: Did,
     /// What reads the records in it.
     pub reader: CarrySpace,
 }
@@ -122,7 +120,7 @@ pub fn attach(body: &[u8], known: Known<'_>) -> Result<Attached, AttachRefusal> 
         }
         _ => return Err(AttachRefusal::NotPaid),
     };
-    let carry_space = read_invite(invite, &account, known.policy.carry_spaces, known.now)?;
+    let carry_space = read_invite(invite, &account, known.now)?;
     let carry = Carry {
         account,
         space: carry_space.constitution.id(),
@@ -142,9 +140,9 @@ pub fn attach(body: &[u8], known: Known<'_>) -> Result<Attached, AttachRefusal> 
 ///
 /// # Errors
 /// [`NoCarryInvite`], where the host asks for more than when it was attached.
-pub fn open_carry(carry: &Carry, rules: CarrySpaceRules) -> Result<InvitedSpace, NoCarryInvite> {
+pub fn open_carry(carry: &Carry) -> Result<InvitedSpace, NoCarryInvite> {
     // The date was checked on attach; a clock set back since must not invalidate the invite.
-    read_invite(&carry.invite, &carry.account, rules, u64::MAX)
+    read_invite(&carry.invite, &carry.account, u64::MAX)
 }
 
 /// Step 2.
@@ -160,7 +158,6 @@ fn read_body(body: &Value) -> Option<(Did, &str)> {
 fn read_invite(
     invite: &str,
     account: &Did,
-    rules: CarrySpaceRules,
     now_seconds: u64,
 ) -> Result<InvitedSpace, NoCarryInvite> {
     let invitation = check_invitation(Invite::parse(invite)?, now_seconds)?;
@@ -176,13 +173,12 @@ fn read_invite(
     let founders = invitation.space.founders();
     let name = account.to_string();
     let is_own = founders.iter().any(|founder| *founder == *name);
-    if !is_own || (rules.one_founder && founders.len() > 1) {
+    if !is_own || founders.len() > 1 {
         return Err(NoCarryInvite::Founders);
     }
     let key = invitation.key.ok_or(NoCarryInvite::NoKey)?;
     Ok(InvitedSpace {
-        read_key: key.read_key().did(),
-        reader: CarrySpace::new(invitation.space.id(), *account, &key, rules),
+        reader: CarrySpace::new(invitation.space.id(), *account, &key),
         constitution: invitation.space,
     })
 }

@@ -20,8 +20,6 @@ pub enum Call {
     Detach,
     /// To begin paying (08 §18).
     Pay,
-    /// Where what renews by itself is changed (08 §18).
-    Manage,
     /// To be reminded (08 §20).
     Remind,
 }
@@ -82,9 +80,8 @@ impl Call {
             (Some("carry"), "PUT") => Call::Attach,
             (Some("carry"), "DELETE") => Call::Detach,
             (Some("pay"), "POST") => Call::Pay,
-            (Some("manage"), "POST") => Call::Manage,
             (Some("remind"), "POST") => Call::Remind,
-            (None | Some("carry" | "pay" | "manage" | "remind"), _) => return Err(NoCall::Method),
+            (None | Some("carry" | "pay" | "remind"), _) => return Err(NoCall::Method),
             _ => return Err(NoCall::Path),
         };
         Ok((subscription, call))

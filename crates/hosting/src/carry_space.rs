@@ -15,7 +15,6 @@ use zeroize::Zeroizing;
 
 use crate::names::{CARRY_CLOSED, PASS_VERSIONS, PASSES};
 use crate::pass::{Pass, PassRefusal, pass_key};
-use crate::policy::CarrySpaceRules;
 
 /// What reads the records of one carry space that are for the host.
 ///
@@ -26,7 +25,6 @@ pub struct CarrySpace {
     account: Did,
     seal_key: Zeroizing<[u8; 32]>,
     key_id: String,
-    rules: CarrySpaceRules,
 }
 
 /// A record of a carry space that says something to the host.
@@ -58,7 +56,7 @@ pub enum NoEntry {
     #[error("the body doesn't open")]
     Sealed,
     /// What is where a carry space is closed doesn't close it.
-    #[error("expected `v` 1 and `closed` true")]
+    #[error("expected `v` 1 or 2 and `closed` true")]
     Closing,
     /// The pass doesn't count.
     #[error(transparent)]
@@ -66,18 +64,12 @@ pub enum NoEntry {
 }
 
 impl CarrySpace {
-    pub(crate) fn new(
-        space: ContentId,
-        account: Did,
-        key: &SpaceKey,
-        rules: CarrySpaceRules,
-    ) -> CarrySpace {
+    pub(crate) fn new(space: ContentId, account: Did, key: &SpaceKey) -> CarrySpace {
         CarrySpace {
             space,
             account,
             seal_key: Zeroizing::new(key.seal_key()),
             key_id: key.key_id(),
-            rules,
         }
     }
 
@@ -107,8 +99,7 @@ impl CarrySpace {
         if version.deleted() {
             return Err(NoEntry::Deleted);
         }
-        let may_write = !self.rules.account_write || may_write_in_carry_space(current);
-        if current.root != self.account || !may_write {
+        if current.root != self.account || !may_write_in_carry_space(current) {
             return Err(NoEntry::Author);
         }
         let body = self.open(version).ok_or(NoEntry::Sealed)?;

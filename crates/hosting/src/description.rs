@@ -12,9 +12,6 @@ pub const MAX_HOST_NAME: usize = 80;
 /// Where our hosts take peers.
 const PEER_PATH: &str = "/peer";
 
-/// The version of the sync messages we speak (05 §4).
-const SYNC_VERSION: u32 = 8;
-
 /// What a host says of itself, the same from every process of it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Description {
@@ -58,7 +55,6 @@ impl Description {
         out.add_some("price", self.price.as_deref());
         out.add_some("terms", self.terms.as_deref());
         out.add("peer", PEER_PATH);
-        out.add("sync", SYNC_VERSION);
         out.finish()
     }
 }

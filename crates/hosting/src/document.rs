@@ -91,7 +91,6 @@ pub fn write(
         "rev",
         Some(subscription.revision).filter(|count| *count > 0),
     );
-    out.add_some("renews", subscription.renews);
     out.add_some("quota", subscription.quota);
     match secret {
         None => {
@@ -124,7 +123,6 @@ fn write_secrets(subscription: &Subscription, out: &mut Ordered) {
     if let Some(pass) = &subscription.pass {
         out.add_json("pass", pass.as_str());
     }
-    out.add_some("customer", subscription.customer.as_deref());
     if let Some(invoice) = &subscription.invoice {
         out.add_json("invoice", invoice.json.as_str());
     }
@@ -157,7 +155,6 @@ pub fn read(
     let mut subscription = Subscription {
         paid_until: required(open.number("paidUntil")?, "paidUntil")?,
         revision: open.number("rev")?.unwrap_or_default(),
-        renews: open.boolean("renews")?,
         quota: open.number("quota")?,
         ..Subscription::new(id, required(open.number("since")?, "since")?)
     };
@@ -177,7 +174,6 @@ pub fn read(
     }
     subscription.carry = secrets.carry()?;
     subscription.pass = secrets.take("pass");
-    subscription.customer = secrets.string("customer")?;
     subscription.invoice = secrets.invoice()?;
     let unknown = |is_sealed| {
         move |(name, json): (Box<str>, JsonText)| (name, UnknownMember { json, is_sealed })
@@ -190,18 +186,10 @@ pub fn read(
 }
 
 /// The members that a host never seals.
-const OPEN: [&str; 7] = [
-    "id",
-    "paidUntil",
-    "since",
-    "rev",
-    "renews",
-    "quota",
-    "sealed",
-];
+const OPEN: [&str; 6] = ["id", "paidUntil", "since", "rev", "quota", "sealed"];
 
 /// The members that a host seals.
-const SECRETS: [&str; 4] = ["carry", "pass", "customer", "invoice"];
+const SECRETS: [&str; 3] = ["carry", "pass", "invoice"];
 
 /// The members of an object that weren't taken yet, each as it was written.
 #[derive(Default)]
@@ -240,10 +228,6 @@ impl Members {
 
     fn number(&mut self, name: &'static str) -> Result<Option<u64>, NoSubscription> {
         self.read(name, Value::whole_number)
-    }
-
-    fn boolean(&mut self, name: &'static str) -> Result<Option<bool>, NoSubscription> {
-        self.read(name, Value::as_bool)
     }
 
     fn carry(&mut self) -> Result<Option<Carry>, NoSubscription> {

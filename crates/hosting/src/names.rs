@@ -1,7 +1,4 @@
 //! The names of part 08: paths, labels, collections, versions.
-//!
-//! Most are those of the earlier public version with `weave` made `minca`, which nobody has
-//! confirmed (08 §0). The first real device tells; what it tells is put right here.
 
 /// Where a host describes itself (08 §3).
 pub const DESCRIPTION_PATH: &str = "/.well-known/minca-host";
@@ -27,6 +24,6 @@ pub const SEALED_SUBSCRIPTION: &str = "minca/host-subscription/v1";
 /// The collection of passes (08 §10.2).
 pub const PASSES: &str = "sys.pass";
 /// The versions of a pass that are read.
-pub const PASS_VERSIONS: [u64; 1] = [1];
+pub const PASS_VERSIONS: [u64; 2] = [1, 2];
 /// Where an account says that it is done with a carrier (08 §10.4).
 pub const CARRY_CLOSED: &str = "carry:closed";

@@ -6,7 +6,6 @@ use minca_record::base64url;
 use minca_record::constitution::{Constitution, ConstitutionError};
 use minca_record::content_id::ContentId;
 use minca_record::derive::{SpaceKey, identity_key};
-use minca_record::did::Did;
 use minca_record::hash::hex40;
 use minca_record::json::{Object, Value};
 use thiserror::Error;
@@ -17,24 +16,23 @@ use crate::names::PASS_VERSIONS;
 /// The most passes that count in one carry space (08 §17.2).
 pub const MAX_PASSES: usize = 5_000;
 
-/// What lets a host carry one space. Of the seed of a read key only the key's public half is kept: a
-/// host checks who may read, and proves it to nobody.
+/// A request to host one space. Any read key in the pass is discarded: readers are admitted on the
+/// key that the space's own history names (03 §14).
 #[derive(Clone)]
 pub struct Pass {
     space: Constitution,
-    read_key: Option<Did>,
 }
 
 /// Why a pass doesn't count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum PassRefusal {
     /// It is of another version.
-    #[error("expected a pass of version 1")]
+    #[error("expected a pass of version 1 or 2")]
     Version,
     /// Its space is no good, or can't be judged.
     #[error(transparent)]
     Space(#[from] ConstitutionError),
-    /// It has no read seed for a private space.
+    /// Its read seed is malformed.
     #[error("expected `read` to be base64url of 32 bytes")]
     ReadSeed,
     /// The seed is that of another key.
@@ -46,14 +44,6 @@ pub enum PassRefusal {
     /// It names the carry space it is in.
     #[error("expected a pass for another space than the carry space")]
     Itself,
-}
-
-impl PassRefusal {
-    /// Whether nobody here can judge the space: it is counted, so that the operator knows that a
-    /// newer host would carry it.
-    pub fn is_unsupported(&self) -> bool {
-        matches!(self, PassRefusal::Space(ConstitutionError::NotJudged(_)))
-    }
 }
 
 impl Pass {
@@ -68,37 +58,24 @@ impl Pass {
             return Err(PassRefusal::Version);
         }
         let space = Constitution::check(member("space").cloned().unwrap_or(Value::Null))?;
-        let Some(first) = space.read_key().copied() else {
-            return Ok(Pass {
-                space,
-                read_key: None,
-            });
-        };
-        let seed = member("read").and_then(Value::as_str);
-        let seed = seed.and_then(|seed| base64url::decode_exact::<32>(seed).ok());
-        let seed = Zeroizing::new(seed.ok_or(PassRefusal::ReadSeed)?);
-        let read_key = identity_key(&*seed).did();
-        let is_named = || {
+        // Only version 1 defines `read`.
+        if let (Some(1), Some(first), Some(seed)) = (version, space.read_key(), member("read")) {
+            let seed = seed
+                .as_str()
+                .and_then(|seed| base64url::decode_exact::<32>(seed).ok());
+            let seed = Zeroizing::new(seed.ok_or(PassRefusal::ReadSeed)?);
+            let read_key = identity_key(&*seed).did();
             let named = member("readKey").and_then(Value::as_str);
-            named == Some(&*read_key.to_string())
-        };
-        if read_key != first && !is_named() {
-            return Err(PassRefusal::ReadKey);
+            if read_key != *first && named != Some(&*read_key.to_string()) {
+                return Err(PassRefusal::ReadKey);
+            }
         }
-        Ok(Pass {
-            space,
-            read_key: Some(read_key),
-        })
+        Ok(Pass { space })
     }
 
     /// The space.
     pub fn space(&self) -> &Constitution {
         &self.space
-    }
-
-    /// The public half of its read key; `None` for a public space.
-    pub fn read_key(&self) -> Option<Did> {
-        self.read_key
     }
 }
 

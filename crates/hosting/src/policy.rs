@@ -29,18 +29,6 @@ pub struct Policy {
     pub quota: Option<u64>,
     /// The only accounts it carries spaces for; `None` for all.
     pub named_accounts: Option<BTreeSet<Did>>,
-    /// What it asks of carry spaces.
-    pub carry_spaces: CarrySpaceRules,
-}
-
-/// What a host asks of carry spaces beyond what the protocol is known to (08 §25). A rule that
-/// turns out to refuse lawful ones is taken back here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CarrySpaceRules {
-    /// The account must be the only founder.
-    pub one_founder: bool,
-    /// Who writes there must be let write about the account itself (03 §5.2, step 3).
-    pub account_write: bool,
 }
 
 /// Anybody could have anything carried for nothing (08 §17.2).
@@ -57,10 +45,6 @@ impl Policy {
             charges_since: 0,
             quota: Some(QUOTA_BYTES),
             named_accounts: None,
-            carry_spaces: CarrySpaceRules {
-                one_founder: true,
-                account_write: true,
-            },
         }
     }
 

@@ -42,7 +42,7 @@ pub enum End {
     Swept,
     /// The account is no longer one the host carries spaces for.
     NotNamed,
-    /// The pass was deleted, or doesn't open any more.
+    /// The pass was deleted or withdrawn.
     PassGone,
 }
 

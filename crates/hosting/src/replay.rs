@@ -40,7 +40,7 @@ impl Repeat {
         let has_no_effect_twice = match call {
             Call::Status => return Repeat::Answer,
             Call::Attach | Call::Detach => true,
-            Call::Pay | Call::Manage | Call::Remind => false,
+            Call::Pay | Call::Remind => false,
         };
         match remembered {
             Remembered::New => Repeat::Do {

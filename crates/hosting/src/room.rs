@@ -40,14 +40,9 @@ pub struct PassedSpace {
     pub bytes: u64,
     /// Whether it is carried for the subscription already.
     pub is_carried: bool,
-    /// Whether it is served for another reason too. A pass whose read key isn't known is none: two that
-    /// are made up would free each other.
-    pub is_served_for_others: bool,
-    /// Whether one of those reasons has room for it to grow: it isn't that of a subscription whose
+    /// Whether it is hosted for another reason that lets it grow: it isn't that of a subscription whose
     /// spaces take [far more](Fullness::FarOver) than they may.
     pub have_others_room: bool,
-    /// Whether the space's history names the pass's read key, or it is public.
-    pub is_read_key_known: bool,
 }
 
 /// What a subscription's spaces take, and what that means for them.
@@ -76,19 +71,6 @@ pub enum InTheWay {
     Spaces,
 }
 
-impl PassedSpace {
-    /// Whether nothing says that whoever passed it can read it, and others have it carried. Such a
-    /// pass neither shows how large the space is nor does anything to it. Where nobody else has it
-    /// carried it counts in full, so that it is no way to store for nothing.
-    fn may_be_made_up(&self) -> bool {
-        self.is_served_for_others && !self.is_read_key_known
-    }
-
-    fn counted_bytes(&self) -> u64 {
-        if self.may_be_made_up() { 0 } else { self.bytes }
-    }
-}
-
 impl Room {
     /// How much the spaces take of what they may.
     pub fn fullness(&self) -> Fullness {
@@ -101,7 +83,7 @@ impl Room {
         let carried = passed.iter().filter(|passed| passed.is_carried);
         let mut count = carried.clone().count();
         let mut bytes = carried.fold(carry_space_bytes, |bytes, passed| {
-            bytes.saturating_add(passed.counted_bytes())
+            bytes.saturating_add(passed.bytes)
         });
         let in_the_way = |count: usize, bytes: u64| {
             if Fullness::of(quota, bytes) > Fullness::HasRoom {
@@ -121,10 +103,10 @@ impl Room {
                     continue;
                 }
                 count += 1;
-                bytes = bytes.saturating_add(passed.counted_bytes());
+                bytes = bytes.saturating_add(passed.bytes);
             }
             room.carried.push(passed.space);
-            if !passed.have_others_room && !passed.may_be_made_up() {
+            if !passed.have_others_room {
                 may_freeze.push((passed.bytes, passed.space));
             }
         }

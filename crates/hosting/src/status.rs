@@ -8,7 +8,7 @@ use minca_record::signing::SigningKey;
 use thiserror::Error;
 
 use crate::names::STATUS_LABEL;
-use crate::ordered::Ordered;
+use crate::ordered::{Ordered, text_of};
 use crate::policy::Policy;
 use crate::room::{Fullness, Room};
 use crate::subscription::{State, Subscription, SubscriptionId};
@@ -36,21 +36,28 @@ pub struct Status {
     pub bytes: Option<u64>,
     /// What they may take, in bytes.
     pub quota: Option<u64>,
-    /// Whether no new space is taken in for it now.
-    pub is_full: bool,
-    /// How many of its spaces take in no more versions.
-    pub frozen: u64,
-    /// The read key that a private space which pays for itself is carried with.
+    /// Set while its spaces are at or over the quota.
+    pub full: Option<QuotaNotice>,
+    /// For a private space's own subscription: the current read key in the host's history (08 §2).
     pub read_key: Option<Did>,
-    /// What a space that pays for itself has left, on a paying host.
+    /// The balance, at a host that takes payments.
     pub fund: Option<Fund>,
 }
 
-/// What a space that pays for itself has left, in millionths of a dollar.
+/// The `full` member of a status (08 §1). Times are in seconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QuotaNotice {
+    /// When the quota was reached.
+    pub since: u64,
+    /// When the grace period ends.
+    pub until: u64,
+}
+
+/// A subscription's balance, in millionths of a dollar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fund {
-    /// What there is.
-    pub balance: u64,
+    /// Negative when overdrawn.
+    pub balance: i64,
     /// What is spent in a day.
     pub daily: u64,
 }
@@ -83,7 +90,7 @@ pub enum StatusRefusal {
 
 impl Status {
     /// The status at `now`, in seconds since 1970, of `id`, which may have no `subscription` here.
-    /// `room` is as last measured, and told of an account's alone.
+    /// `room` is as last measured, and told of an account's alone. The caller sets `full` and `read_key`.
     pub fn of(
         id: SubscriptionId,
         subscription: Option<&Subscription>,
@@ -103,8 +110,7 @@ impl Status {
             at: now,
             bytes: None,
             quota: None,
-            is_full: false,
-            frozen: 0,
+            full: None,
             read_key: None,
             fund: None,
         };
@@ -113,7 +119,6 @@ impl Status {
         };
         status.state = subscription.state(policy, now);
         status.paid_until = subscription.paid_until;
-        status.renews = subscription.renews == Some(true);
         match id {
             SubscriptionId::Account(_) => {
                 status.is_carrying = subscription.carry.is_some();
@@ -121,17 +126,12 @@ impl Status {
                     status.spaces = room.carried.len() as u64;
                     status.bytes = Some(room.bytes);
                     status.quota = room.quota;
-                    status.is_full = room.is_full;
-                    status.frozen = room.frozen.len() as u64;
                 }
             }
             // Whoever knows the space's id may ask, and is told nothing of how large it is.
             SubscriptionId::Space(_) => {
-                let pass = subscription.own_pass();
-                status.is_carrying = pass.is_some() && status.state != State::Lapsed;
+                status.is_carrying = subscription.pass.is_some() && status.state != State::Lapsed;
                 status.spaces = status.is_carrying.into();
-                let read_key = pass.and_then(|pass| pass.read_key());
-                status.read_key = read_key.filter(|_| status.is_carrying);
             }
         }
         status
@@ -155,11 +155,13 @@ impl Status {
         out.add("at", self.at);
         out.add_some("bytes", self.bytes);
         out.add_some("quota", self.quota);
-        out.add_some("full", self.is_full.then_some(true));
-        out.add_some("frozen", Some(self.frozen).filter(|frozen| *frozen > 0));
+        let notice = |it: QuotaNotice| Object::from([("since", it.since), ("until", it.until)]);
+        out.add_some("full", self.full.map(notice));
         out.add_some("readKey", self.read_key.map(|key| key.to_string()));
-        out.add_some("balance", self.fund.map(|fund| fund.balance));
-        out.add_some("daily", self.fund.map(|fund| fund.daily));
+        if let Some(fund) = self.fund {
+            out.add_json("balance", &fund.balance.to_string());
+            out.add("daily", fund.daily);
+        }
         out.finish()
     }
 
@@ -176,6 +178,11 @@ impl Status {
         let string = |name| payload.get(name)?.as_str();
         let number = |name| payload.get(name)?.whole_number();
         let boolean = |name| payload.get(name)?.as_bool();
+        let full = |name| payload.get("full")?.as_object()?.get(name)?.whole_number();
+        let notice = |(since, until)| QuotaNotice { since, until };
+        let balance = payload
+            .get("balance")
+            .and_then(|it| text_of(it).parse().ok());
         let fund = |(balance, daily)| Fund { balance, daily };
         Some(Status {
             subscription: SubscriptionId::parse(string("subscription")?).ok()?,
@@ -188,10 +195,9 @@ impl Status {
             at: number("at")?,
             bytes: number("bytes"),
             quota: number("quota"),
-            is_full: boolean("full") == Some(true),
-            frozen: number("frozen").unwrap_or_default(),
+            full: full("since").zip(full("until")).map(notice),
             read_key: string("readKey").and_then(|key| Did::parse(key).ok()),
-            fund: number("balance").zip(number("daily")).map(fund),
+            fund: balance.zip(number("daily")).map(fund),
         })
     }
 }

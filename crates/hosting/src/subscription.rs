@@ -42,16 +42,12 @@ pub struct Subscription {
     pub since: u64,
     /// Counts its changes, so that the bucket's copy never goes back.
     pub revision: u64,
-    /// Whether it is paid through something that renews by itself, as its provider last said.
-    pub renews: Option<bool>,
     /// What its spaces may take, in bytes, where the operator said something else than for all.
     pub quota: Option<u64>,
     /// The carry space attached to it.
     pub carry: Option<Carry>,
     /// The pass of a space that pays for itself.
     pub pass: Option<JsonText>,
-    /// What its provider calls whoever pays. Nothing else of them is kept.
-    pub customer: Option<Box<str>>,
     /// A payment that was asked for.
     pub invoice: Option<Invoice>,
     /// Members of its document that this host doesn't know, to be written back.
@@ -114,11 +110,9 @@ impl Subscription {
             paid_until: 0,
             since: now,
             revision: now,
-            renews: None,
             quota: None,
             carry: None,
             pass: None,
-            customer: None,
             invoice: None,
             unknown: BTreeMap::new(),
         }

@@ -155,14 +155,13 @@ pub(crate) fn file_upload(rows: Vec<UploadColumns>) -> Result<Option<FileUpload>
     Ok(found)
 }
 
-/// What a space's row says of its door: the read key, and whether that is doubtful.
-pub(crate) fn door_of(row: Option<(Option<String>, bool)>) -> Result<Option<Door>, StoreError> {
-    let read_key = row.as_ref().and_then(|(read_key, _)| read_key.as_deref());
+/// What a space's row says of its door.
+pub(crate) fn door_of(row: Option<Option<String>>) -> Result<Option<Door>, StoreError> {
+    let read_key = row.as_ref().and_then(Option::as_deref);
     let is_private = read_key.is_some();
     let checked = did(read_key.unwrap_or(SOME_DID))?;
-    Ok(row.map(|(_, is_doubtful)| Door {
+    Ok(row.map(|_| Door {
         read_key: is_private.then_some(checked),
-        is_read_key_doubtful: is_private && is_doubtful,
     }))
 }
 

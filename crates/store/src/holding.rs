@@ -25,8 +25,6 @@ pub(crate) struct Holding {
     pub(crate) is_carry_space: bool,
     /// Which versions are taken in.
     pub(crate) takes: i16,
-    /// The current read key of a private space.
-    pub(crate) read_key: Option<String>,
     /// Whether it is held since a restore, and nobody turned out yet to ask for it.
     pub(crate) is_unexplained: bool,
     /// When it may be deleted, or, where it is held for its `sys.*` alone, all else of it; in seconds
@@ -54,14 +52,10 @@ pub(crate) struct HeldFor {
     /// Whether there is a pass for it that doesn't wait for room.
     pub(crate) is_passed: bool,
     /// Which versions are taken in for such passes of accounts that aren't suspended: the most that the
-    /// carry space of any has room for. While the read key of any is known, only such count: others may
-    /// be made up. `None` where there is no pass.
+    /// carry space of any has room for. `None` where there is no pass.
     pub(crate) takes_by_pass: Option<i16>,
     /// Until when it is kept for those who ask for it no more, in seconds since 1970.
     pub(crate) keep_until: Option<i64>,
-    /// The read key that those who ask for it say, where the host has nothing of the space that
-    /// would tell.
-    pub(crate) passed_key: Option<String>,
 }
 
 impl HeldFor {
@@ -80,12 +74,10 @@ impl HeldFor {
         let carried = takes.is_some() && !self.is_suspended && !self.is_being_deleted;
         // What the accounts of its passes asked for comes back with them too.
         let may_be_narrowed = carried && takes == Some(SYSTEM) && !self.is_passed;
-        let passed_key = self.passed_key.clone().filter(|_| !self.by_operator);
         Holding {
             carried,
             is_carry_space: self.is_attached.is_some(),
             takes: takes.unwrap_or(ALL),
-            read_key: passed_key.or_else(|| self.before.read_key.clone()),
             is_unexplained,
             delete_at: self
                 .keep_until
@@ -99,7 +91,7 @@ impl Holding {
     /// another than in `before`.
     pub(crate) fn is_news_after(&self, before: &Holding) -> bool {
         let said = |it: &Holding| (it.carried, it.is_carry_space, it.takes);
-        said(self) != said(before) || self.read_key != before.read_key
+        said(self) != said(before)
     }
 }
 

@@ -37,6 +37,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use engine::rows::{Batch, FileToFetch, FilesToFetch, Found, OpenedSpace, StoredVersion, Wanted};
+use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::{FileId, NamedFile};
@@ -108,6 +109,16 @@ pub struct NewSpace {
     pub read_key: Option<Did>,
 }
 
+impl From<&Constitution> for NewSpace {
+    fn from(constitution: &Constitution) -> NewSpace {
+        NewSpace {
+            space: constitution.id(),
+            constitution: constitution.canonical(),
+            read_key: constitution.read_key().copied(),
+        }
+    }
+}
+
 /// A space that the bucket lists as held and whose entries are there, not here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostSpace {
@@ -158,9 +169,6 @@ pub struct UnlistedSpace {
 pub struct Door {
     /// The current read key of a private space; `None` for a public one.
     pub read_key: Option<Did>,
-    /// Whether only those say that key who have the space carried, though all of its history is here:
-    /// that is to be asked, which opening the space does.
-    pub is_read_key_doubtful: bool,
 }
 
 /// One space's batch in a group commit.

@@ -18,6 +18,7 @@ use hosting::room::{Fullness, PassedSpace};
 use hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use minca_record::json::{self, MESSAGE_DEPTH};
 
 use crate::codec::{count, did, id};
 use crate::holding::terms;
@@ -38,11 +39,8 @@ pub struct ChangedPass {
 /// What a pass that was read asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AskedSpace {
-    /// The space, with the pass's read key.
+    /// The space, with its constitution's read key.
     pub space: NewSpace,
-    /// Whether that is the first read key of the space's constitution: among passes for a space of
-    /// which the host has nothing yet, it goes before others.
-    pub has_first_key: bool,
     /// Whether there is no room for it, so that it is held only once there is. What is held for the pass
     /// already stays, and so does what is held since a restore.
     pub waits: bool,
@@ -108,11 +106,17 @@ pub enum Suspended {
 pub trait Reasons: Send + Sync + 'static {
     /// Passes that were written to a shard's carry spaces and not read since, the longest ago
     /// first; those of carry spaces that are held. A commit notes them, and all that a carry space has
-    /// where it changes who may write there; so does attaching a space that has some, or attaching it with
-    /// another key.
+    /// where it changes who may write there; so does attaching a space that has some.
     async fn changed_passes(
         &self,
         shard: Shard,
+        limit: usize,
+    ) -> Result<Vec<ChangedPass>, StoreError>;
+
+    /// As [`Reasons::changed_passes`], for one carry space.
+    async fn changed_passes_of(
+        &self,
+        carry_space: &ContentId,
         limit: usize,
     ) -> Result<Vec<ChangedPass>, StoreError>;
 
@@ -161,8 +165,25 @@ pub trait Reasons: Send + Sync + 'static {
         fullness: Fullness,
     ) -> Result<(), StoreError>;
 
-    /// The read key that a private space's history calls current, as far as the host has anything of it.
-    async fn current_read_key(&self, space: &ContentId) -> Result<Option<Did>, StoreError>;
+    /// Records whether a carry space is at its quota at `now`, and returns since when it has been
+    /// recorded as such; `None` if it is not. Times are in seconds since 1970.
+    async fn track_full(
+        &self,
+        carry_space: &ContentId,
+        is_full: bool,
+        now: u64,
+    ) -> Result<Option<u64>, StoreError>;
+
+    /// The space that a pass at record key `key` names, for when the pass itself is unreadable. Finds
+    /// only spaces that have a pass in `carry_space`, were restored, or once lost a pass.
+    async fn space_by_pass_key(
+        &self,
+        carry_space: &ContentId,
+        key: &str,
+    ) -> Result<Option<NewSpace>, StoreError>;
+
+    /// Whether any restored space is still hosted without a subscription that references it.
+    async fn has_unexplained(&self) -> Result<bool, StoreError>;
 
     /// How each of these spaces is held now, in their order; `None` for one that isn't. For each it
     /// costs about what [`Store::door`](crate::Store::door) does.
@@ -240,6 +261,30 @@ pub trait HostingStore: Subscriptions + Reasons {}
 
 impl<T: Subscriptions + Reasons> HostingStore for T {}
 
+/// Decodes a row of `changed_passes`.
+pub(crate) fn changed_pass(
+    (carry, key, version): (Vec<u8>, String, Vec<u8>),
+) -> Result<ChangedPass, StoreError> {
+    Ok(ChangedPass {
+        carry_space: id(&carry)?,
+        key,
+        version: id(&version)?,
+    })
+}
+
+/// Decodes a space from its id and constitution. The read key is the constitution's.
+pub(crate) fn new_space((space, constitution): (Vec<u8>, Vec<u8>)) -> Result<NewSpace, StoreError> {
+    let members = json::read(&constitution, MESSAGE_DEPTH).ok();
+    let read_key = members
+        .as_ref()
+        .and_then(|it| it.as_object()?.get("readKey")?.as_str());
+    Ok(NewSpace {
+        space: id(&space)?,
+        read_key: read_key.map(did).transpose()?,
+        constitution,
+    })
+}
+
 /// What the row of a space says that is held.
 #[derive(sqlx::FromRow)]
 pub(crate) struct HeldRow {
@@ -270,19 +315,7 @@ pub(crate) fn held_as(
 }
 
 /// Of those that have a space carried and aren't full, so many are looked at.
-const WITH_ROOM: usize = 8;
-
-/// A pass for a space: who asks by it, whether its read key is known, and how full they are.
-pub(crate) type Asking = (Vec<u8>, bool, i16);
-
-/// Those of them that lend a space room: as for what is taken in, no pass that may be made up counts
-/// beside one that isn't.
-pub(crate) fn with_room(asking: Vec<Asking>) -> Result<Vec<ContentId>, StoreError> {
-    let is_any_known = asking.iter().any(|(_, is_known, _)| *is_known);
-    let counts = |(_, is_known, fullness): &Asking| *is_known == is_any_known && *fullness == 0;
-    let counted = asking.into_iter().filter(counts).take(WITH_ROOM);
-    counted.map(|(asks_by, ..)| id(&asks_by)).collect()
-}
+pub(crate) const WITH_ROOM: i64 = 8;
 
 /// A row about a space: what the host knows of it, or a subscription that asks for it.
 #[derive(sqlx::FromRow)]
@@ -337,23 +370,5 @@ pub fn subscription_of(reason: &Reason, space: &ContentId) -> Option<Subscriptio
         Reason::CarrySpace(id) | Reason::Pass(id) => Some(*id),
         Reason::Own => Some(SubscriptionId::Space(*space)),
         Reason::Operator => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_few_with_room_are_looked_at_and_none_that_may_be_made_up() {
-        let asking = |count: u8, is_known, fullness| {
-            let ids = (0..count).map(move |n| (vec![n; 32], is_known, fullness));
-            ids.collect::<Vec<Asking>>()
-        };
-        let found = |asking| with_room(asking).unwrap().len();
-        assert_eq!(found(asking(8, true, 0)), WITH_ROOM);
-        assert_eq!(found(asking(9, true, 0)), WITH_ROOM);
-        assert_eq!(found(asking(9, false, 0)), WITH_ROOM);
-        assert_eq!(found([asking(1, true, 1), asking(9, false, 0)].concat()), 0);
     }
 }

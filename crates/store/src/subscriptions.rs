@@ -8,7 +8,6 @@ use hosting::subscription::{
 use hosting::sweep::Overdue;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::json::{self, MESSAGE_DEPTH};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{count, to_integer};
@@ -48,8 +47,8 @@ pub struct SubscriptionChange<'a> {
     /// The signed request that asked for it, if one did.
     pub request: Option<&'a AcceptedRequest>,
     /// What it asks for by itself, which is held from now on: the carry space attached to it, or the
-    /// space whose own it is, with its pass's read key. To be given wherever that is another carry space
-    /// than before or another pass, and to no harm where it is the same.
+    /// space whose own it is. To be given wherever that is another carry space
+    /// than before or another pass, and harmless otherwise: a carry space's passes are then read again.
     pub asked: Option<&'a NewSpace>,
     /// Whether this is known from the bucket: what it asks for and was never held here is to be read
     /// back.
@@ -199,11 +198,9 @@ pub(crate) struct Columns {
 /// What of a subscription no statement looks into, as JSON.
 #[derive(Serialize, Deserialize)]
 struct Details {
-    renews: Option<bool>,
     /// The carry space's account, and the invite.
     carry: Option<(String, Box<str>)>,
     pass: Option<String>,
-    customer: Option<Box<str>>,
     invoice: Option<String>,
     /// Each with whether it was sealed.
     unknown: Vec<(Box<str>, String, bool)>,
@@ -218,10 +215,8 @@ impl Columns {
         let unknown = subscription.unknown.iter();
         let unknown = unknown.map(|(name, it)| (name.clone(), text(&it.json), it.is_sealed));
         let details = Details {
-            renews: subscription.renews,
             carry: carry.map(|carry| (carry.account.to_string(), carry.invite.clone())),
             pass: subscription.pass.as_ref().map(text),
-            customer: subscription.customer.clone(),
             invoice: invoice.map(|invoice| text(&invoice.json)),
             unknown: unknown.collect(),
         };
@@ -265,11 +260,9 @@ impl Columns {
             paid_until: count(self.paid_until)?,
             since: count(self.since)?,
             revision: count(self.revision)?,
-            renews: details.renews,
             quota: self.quota.map(count).transpose()?,
             carry: carry.transpose()?,
             pass: details.pass.as_deref().map(member).transpose()?,
-            customer: details.customer,
             invoice: invoice.transpose()?,
             unknown: unknown.collect::<Result<_, _>>()?,
         })
@@ -282,12 +275,7 @@ pub(crate) const OWN_PASS: &str = "own";
 
 /// What the pass of a space that pays for itself asks for.
 pub(crate) fn asked_by_itself(space: &NewSpace) -> AskedSpace {
-    let constitution = json::read(&space.constitution, MESSAGE_DEPTH).ok();
-    let first = constitution
-        .as_ref()
-        .and_then(|it| it.as_object()?.get("readKey")?.as_str());
     AskedSpace {
-        has_first_key: space.read_key.map(|key| key.to_string()).as_deref() == first,
         space: space.clone(),
         waits: false,
     }

@@ -378,13 +378,6 @@ pub(crate) fn fresh_id() -> Option<[u8; 16]> {
     Some(fresh)
 }
 
-/// The time now, as versions say when they were written.
-pub(crate) fn milliseconds_since_1970() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    let since = since.map(|since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX));
-    since.unwrap_or(0)
-}
-
 /// The time now, for documents that say when they were written.
 pub(crate) fn seconds_since_1970() -> u64 {
     SystemTime::now()

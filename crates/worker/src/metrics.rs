@@ -56,8 +56,7 @@ pub struct WorkerMetrics {
     pub compactions: IntCounterVec,
     /// Spaces deleted from the database and the bucket.
     pub deleted: IntCounter,
-    /// Passes of carry spaces that were read: `counts`, `none` (any more), `unsupported`, where
-    /// nobody here can judge the space.
+    /// Passes of carry spaces that were read: `counts`, `none` (any more), `unreadable`.
     pub passes: IntCounterVec,
     /// Spaces proven in the background: `good`, `differs`, `failed`, `too_large`.
     pub proofs: IntCounterVec,

@@ -20,6 +20,7 @@ use prometheus::IntGauge;
 use store::Lease;
 use tokio::sync::mpsc;
 
+use crate::hosting::apply_passes;
 use crate::memory::Share;
 use crate::shared::Shared;
 use crate::space::{Input, SpaceTask};
@@ -191,12 +192,10 @@ pub(crate) struct Opened {
     pub(crate) wants_files: bool,
     /// What is taken in of it.
     pub(crate) terms: Terms,
-    /// Whether only whoever has the space carried says the read key.
-    pub(crate) is_read_key_said: bool,
 }
 
 /// Opens a space, or says what whoever waits for it is refused with.
-async fn open(shared: &Shared, space: ContentId) -> Result<Opened, Close> {
+async fn open(shared: &Arc<Shared>, space: ContentId) -> Result<Opened, Close> {
     let Some(lease) = shared.lease_for(&space) else {
         // Another worker serves it, or will.
         return Err(Close::TryAgainLater);
@@ -208,6 +207,10 @@ async fn open(shared: &Shared, space: ContentId) -> Result<Opened, Close> {
     let door = door.ok_or(Close::NotAReader)?;
     let opened = shared.store.open(&space).await.map_err(failed)?;
     let opened = opened.ok_or(Close::NotAReader)?;
+    if opened.terms.is_carry_space {
+        // A peer that finds itself level concludes that its passes are in effect.
+        apply_passes(shared, lease, space).await.map_err(failed)?;
+    }
     let constitution = read_constitution(space, &opened.constitution).ok_or_else(|| {
         tracing::error!("a space's stored constitution does not check out");
         Close::CouldNotOpen
@@ -231,7 +234,6 @@ async fn open(shared: &Shared, space: ContentId) -> Result<Opened, Close> {
         is_lost: opened.is_lost,
         wants_files: opened.wants_files,
         terms: opened.terms,
-        is_read_key_said: opened.is_read_key_said,
     })
 }
 

@@ -42,8 +42,6 @@ type EndedTask = (ContentId, mpsc::Receiver<Input>);
 pub(crate) struct Router {
     shared: Arc<Shared>,
     to_front: LinkSender<ToFront>,
-    /// Its own orders.
-    orders: mpsc::Sender<Order>,
     /// Spaces with a task. One stays here until its task has ended, so that there are
     /// never two of one space.
     spaces: HashMap<ContentId, mpsc::Sender<Input>>,
@@ -53,16 +51,11 @@ pub(crate) struct Router {
 }
 
 impl Router {
-    pub(crate) fn new(
-        shared: Arc<Shared>,
-        to_front: LinkSender<ToFront>,
-        orders: mpsc::Sender<Order>,
-    ) -> Router {
+    pub(crate) fn new(shared: Arc<Shared>, to_front: LinkSender<ToFront>) -> Router {
         Router {
             parsers: Arc::new(Parsers::new(Arc::clone(&shared.yielding), &shared.metrics)),
             shared,
             to_front,
-            orders,
             spaces: HashMap::new(),
             tasks: JoinSet::new(),
             connections: HashMap::new(),
@@ -96,7 +89,6 @@ impl Router {
                 tokio::spawn(answer(
                     Arc::clone(&self.shared),
                     self.to_front.clone(),
-                    self.orders.clone(),
                     (ask, space),
                 ));
             }
@@ -221,17 +213,9 @@ impl Router {
 async fn answer(
     shared: Arc<Shared>,
     to_front: LinkSender<ToFront>,
-    orders: mpsc::Sender<Order>,
     (ask, space): (u64, ContentId),
 ) {
-    let mut door = shared.store.door(&space).await;
-    if matches!(&door, Ok(Some(door)) if door.is_read_key_doubtful) {
-        // Whoever holds the right key could have the history asked in no other way.
-        let (done, is_asked) = oneshot::channel();
-        let _ = orders.send(Order::ReadBack { space, done }).await;
-        let _ = is_asked.await;
-        door = shared.store.door(&space).await;
-    }
+    let door = shared.store.door(&space).await;
     let door = match door {
         Ok(Some(door)) => {
             door.read_key

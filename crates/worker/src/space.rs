@@ -75,8 +75,8 @@ pub(crate) enum Input {
     },
     /// Its socket is gone.
     Leave { connection: ConnectionId },
-    /// Nobody comes, but the space is to be read back from the bucket if it is lost, and its history to
-    /// be asked for a doubtful read key; told when that is done.
+    /// Nobody comes, but the space is to be read back from the bucket if it is lost; told
+    /// when that is done.
     ReadBack { done: oneshot::Sender<()> },
     /// The space's row changed: these are let go.
     LetGo {
@@ -136,10 +136,12 @@ pub(crate) struct SpaceTask {
     inputs: mpsc::Receiver<Input>,
     to_front: LinkSender<ToFront>,
     under_way: FuturesUnordered<BoxFuture<'static, Event>>,
+    /// Whether the commit in flight changes passes.
+    is_committing_passes: bool,
     sockets: Sockets,
     idle_since: Option<Instant>,
     from_bucket: FromBucket,
-    /// Told when the space is back from the bucket, or the read key known; dropped where that failed.
+    /// Told when the space is back from the bucket; dropped where that failed.
     to_tell: Vec<oneshot::Sender<()>>,
     filing: Filing,
     /// When a peer last came or said something.
@@ -169,7 +171,6 @@ impl SpaceTask {
             is_lost,
             wants_files,
             terms,
-            is_read_key_said,
         } = opened;
         let config = Arc::clone(&shared.config.engine);
         let sockets = Sockets::new(
@@ -180,17 +181,7 @@ impl SpaceTask {
         shared
             .open_spaces
             .is_held_as(space, HeldAs { read_key, terms });
-        // The operator may let others write in carry spaces too.
-        let carrying = shared.carrying.as_ref();
-        let is_strict = carrying.is_some_and(|it| it.policy().carry_spaces.account_write);
-        let taken_in = Terms {
-            is_carry_space: terms.is_carry_space && is_strict,
-            ..terms
-        };
-        let mut engine = Engine::new(shared.node, sums, judge, read_key, taken_in, config);
-        if read_key.is_some() && is_read_key_said {
-            engine.doubt_read_key(shared.now());
-        }
+        let mut engine = Engine::new(shared.node, sums, judge, read_key, terms, config);
         if wants_files {
             engine.fetch_wanted_files();
         }
@@ -212,6 +203,7 @@ impl SpaceTask {
             inputs,
             to_front,
             under_way: FuturesUnordered::new(),
+            is_committing_passes: false,
             sockets,
             idle_since: (!is_lost).then(Instant::now),
             from_bucket,
@@ -232,7 +224,7 @@ impl SpaceTask {
         let has_someone = |input: &Input| !matches!(input, Input::ReadBack { .. });
         let is_whole = !self.from_bucket.is_lost();
         let has_someone = joining.iter().any(has_someone) || !self.inputs.is_empty();
-        if is_whole && !has_someone && !self.engine.asks_for_read_key(self.shared.now()) {
+        if is_whole && !has_someone {
             for read_back in joining {
                 self.event_of(read_back).await;
             }
@@ -298,13 +290,15 @@ impl SpaceTask {
                                 let _ = done.send(());
                                 continue;
                             };
+                            // `carry:closed` takes effect before it is acknowledged.
+                            self.finish_work(|task| task.is_committing_passes).await;
                             self.let_everyone_go(close.code()).await;
                             let _ = done.send(());
                             return self.inputs;
                         }
                         Some(input) => self.event_of(input).await,
                         None => {
-                            self.come_to_rest(Instant::now() + TO_COME_TO_REST).await;
+                            self.finish_work(|task| !task.engine.is_idle()).await;
                             return self.inputs;
                         }
                     },
@@ -346,10 +340,11 @@ impl SpaceTask {
         }
     }
 
-    /// Finishes what is on its way in, until `end` at the latest: once nobody can come any
-    /// more, so that it is stored and need not be sent again.
-    async fn come_to_rest(&mut self, end: Instant) -> Next {
-        while !self.engine.is_idle() && Instant::now() < end {
+    /// Drives the work in flight, without taking input, while `is_busy` holds and for at most
+    /// [`TO_COME_TO_REST`], so that peers need not send it again.
+    async fn finish_work(&mut self, is_busy: fn(&SpaceTask) -> bool) -> Next {
+        let end = Instant::now() + TO_COME_TO_REST;
+        while is_busy(self) && Instant::now() < end {
             let wake = self.wake_at().map_or(end, |at| at.min(end));
             let event = tokio::select! {
                 biased;
@@ -416,8 +411,7 @@ impl SpaceTask {
                 })
             }
             Input::ReadBack { done } => {
-                let asks_for_read_key = self.engine.asks_for_read_key(self.shared.now());
-                match self.from_bucket.is_lost() || asks_for_read_key {
+                match self.from_bucket.is_lost() {
                     true => self.to_tell.push(done),
                     false => drop(done.send(())),
                 }
@@ -486,6 +480,7 @@ impl SpaceTask {
     }
 
     async fn handle(&mut self, event: Event) -> Next {
+        self.is_committing_passes &= !matches!(event, Event::Committed { .. });
         let mut effects = Vec::new();
         self.engine.handle(self.shared.now(), event, &mut effects);
         for effect in effects {

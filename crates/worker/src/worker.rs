@@ -156,7 +156,7 @@ impl Worker {
         });
         let (to_front, from_front) = end.split();
         let (orders, waiting) = mpsc::channel(ORDERS_WAITING);
-        let router = Router::new(Arc::clone(&shared), to_front, orders.clone());
+        let router = Router::new(Arc::clone(&shared), to_front);
         let router = router.run(from_front, waiting);
         tokio::spawn(restoring::run(Arc::clone(&shared), orders.clone()));
         tokio::spawn(scrubbing::run(Arc::clone(&shared)));

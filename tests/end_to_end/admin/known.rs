@@ -93,7 +93,6 @@ async fn pass(store: &SqliteStore, carry_space: &NewSpace, spaces: [(&NewSpace, 
         };
         let asked = AskedSpace {
             space: space.clone(),
-            has_first_key: true,
             waits,
         };
         let written = store.write_pass(&lease, &changed, Some(&asked), 0).await;

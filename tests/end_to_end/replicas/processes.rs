@@ -240,3 +240,29 @@ async fn what_was_stored_the_instant_before_a_kill_the_next_process_has() {
     }
     site.look_back(&[&serving]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_process_serves_a_space_as_soon_as_the_other_has_stored_its_pass() {
+    let site = Site::prepare().await;
+    let [first, second] = site.start_two().await;
+    let mut subscriber = site.subscriber(host(&first), Shard(0)).await;
+    let attach = subscriber.attach();
+    subscriber.ask(&second, &attach).await;
+    let account = subscriber.account.clone();
+    let spaces: Vec<_> = (0..30).map(|_| site.found_in(Shard(1), &account)).collect();
+    let mut carry = connect(&first, &mut subscriber.carry).await;
+    for space in &spaces {
+        let mut member = device(&account, space);
+        let pass = subscriber.pass(std::slice::from_ref(space));
+        store(&mut carry, &mut subscriber.carry, &pass[0]).await;
+        let opened = Connection::open(&second.url, &mut member, Options::default()).await;
+        opened.unwrap().close(&mut member).await;
+    }
+    carry.close(&mut subscriber.carry).await;
+
+    // Passes acknowledged earlier are in effect when a new attach is answered.
+    subscriber.ask(&second, &subscriber.detach()).await;
+    let attach = subscriber.attach();
+    assert_eq!(subscriber.ask(&second, &attach).await.spaces, 30);
+    site.look_back(&[&first, &second]).await;
+}

@@ -1,7 +1,7 @@
 //! Access changes on their way in, and what they change for what comes after.
 
 use crate::support::host::Host;
-use engine::{Answer, Count, EngineConfig, Event, StoreFailure};
+use engine::{Answer, Count, EngineConfig, StoreFailure};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
@@ -331,34 +331,6 @@ fn a_read_key_the_history_knows_nothing_of_stays_until_it_does() {
     assert_eq!(host.rows.read_key, Some(key(52).did()));
     assert_eq!(push(&mut host, &[third]), 1);
     assert_eq!(host.rows.read_key, Some(key(53).did()));
-}
-
-#[test]
-fn a_read_key_that_only_a_pass_says_gives_way_to_the_historys_in_time() {
-    let (mut host, mut founder, _) = private_host_and_pens();
-    host.rows.read_key = Some(key(52).did());
-    host.restart(key(900).did(), EngineConfig::default());
-    host.engine.doubt_read_key(host.now);
-    host.join(1, founder.did);
-    let first = founder.change_key(&key(51).did(), &[]);
-    assert_eq!(push(&mut host, &[first]), 1);
-    host.now += 500_000;
-    host.event(Event::Tick);
-    while host.step() {}
-    assert_eq!(host.rows.read_key, Some(key(52).did()), "it may be new");
-    host.now += 100_000;
-    host.event(Event::Tick);
-    while host.step() {}
-    assert_eq!(host.rows.read_key, Some(key(51).did()));
-
-    // Whoever brought the history had the time to bring all of it.
-    host.rows.read_key = Some(key(52).did());
-    host.restart(key(900).did(), EngineConfig::default());
-    host.engine.doubt_read_key(host.now);
-    host.join(1, founder.did);
-    host.event(Event::Tick);
-    while host.step() {}
-    assert_eq!(host.rows.read_key, Some(key(51).did()));
 }
 
 #[test]

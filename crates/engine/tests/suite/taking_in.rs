@@ -2,7 +2,7 @@
 //! when whom is told.
 
 use crate::support::host::Host;
-use engine::{Answer, Count, Effect, EngineConfig, Event, PeerMessage, StoreFailure, WaitingLimit};
+use engine::{Answer, Count, Effect, EngineConfig, PeerMessage, StoreFailure, WaitingLimit};
 use minca_record::content_id::ContentId;
 use minca_record::hash::hex40;
 use minca_record::json::{Object, Value};

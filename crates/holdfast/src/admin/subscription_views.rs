@@ -16,8 +16,6 @@ pub struct SubscriptionView {
     pub state: String,
     /// Until when it is paid, in seconds since 1970; 0 before any payment.
     pub paid_until: u64,
-    /// Whether it is paid through something that renews by itself, as far as that is known.
-    pub renews: Option<bool>,
     /// When it was made, in seconds since 1970.
     pub since: u64,
     /// What its spaces may take, in bytes; null for any.
@@ -37,7 +35,6 @@ impl SubscriptionView {
             id: subscription.id.to_string(),
             state: subscription.state(policy, now).word().to_owned(),
             paid_until: subscription.paid_until,
-            renews: subscription.renews,
             since: subscription.since,
             quota: subscription.quota(policy),
             has_own_quota: subscription.quota.is_some(),

@@ -82,16 +82,17 @@ pub struct HostingConfig {
     )]
     pub grace_days: u32,
 
-    /// Requests a minute about one subscription. More get 429
+    /// Hosting API calls per minute from one address. More get 429
     #[arg(
         id = "hosting.requests-per-minute",
         long = "hosting-requests-per-minute",
         value_name = "REQUESTS",
-        default_value_t = 60
+        default_value_t = 6000
     )]
     pub requests_per_minute: u32,
 
-    /// Requests a minute of one address that are unsigned or fail. Then all of it get 429
+    /// Failed calls and unsigned writes per minute from one address. Beyond this it gets 429, except for
+    /// valid status reads
     #[arg(
         id = "hosting.failures-per-minute",
         long = "hosting-failures-per-minute",
@@ -100,7 +101,8 @@ pub struct HostingConfig {
     )]
     pub failures_per_minute: u32,
 
-    /// Those of them that aren't signed as they must be
+    /// Calls with a missing or invalid signature per minute from one address. Beyond this it gets 429,
+    /// except for valid status reads
     #[arg(
         id = "hosting.bad-signatures-per-minute",
         long = "hosting-bad-signatures-per-minute",

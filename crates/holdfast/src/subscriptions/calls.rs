@@ -11,9 +11,9 @@ use front::AddressKey;
 use hosting::call::{Call, NoCall};
 use hosting::description::Description;
 use hosting::request::{self, NotSigned};
-use hosting::room::Room;
-use hosting::status::Status;
-use hosting::subscription::{Subscription, SubscriptionId};
+use hosting::room::{Fullness, Room};
+use hosting::status::{QuotaNotice, Status};
+use hosting::subscription::{State, Subscription, SubscriptionId};
 use minca_record::did::Did;
 use store::{StoreError, room_of};
 use tokio::sync::Semaphore;
@@ -46,15 +46,15 @@ pub(super) struct Calls {
 
 /// How often anybody may ask.
 pub(super) struct Limits {
-    /// About one subscription, signed by it,
-    asked: Limit<Did>,
-    /// and to have a carry space attached or taken away.
+    /// All calls, by address.
+    asked: Limit<AddressKey>,
+    /// Attaches and detaches, by subscription.
     pub(super) carried: Limit<Did>,
     /// Subscriptions made, by address.
     pub(super) made: Limit<AddressKey>,
-    /// Unsigned or failing, by address,
+    /// Failed calls and unsigned writes, by address,
     failed: Limit<AddressKey>,
-    /// and those of them whose signature was the reason.
+    /// and calls with a missing or invalid signature.
     badly_signed: Limit<AddressKey>,
 }
 
@@ -85,36 +85,42 @@ impl Calls {
     }
 
     /// How the host describes itself.
-    pub(super) fn describe(&self, from: AddressKey, method: &Method) -> Response {
+    pub(super) fn describe(&self, method: &Method) -> Response {
         if !matches!(*method, Method::GET | Method::HEAD) {
             return Refusal::from(NoCall::Method).into_response();
         }
-        let may_ask = self.limits().may_ask(&from);
-        self.limits().failed.count(from, Instant::now());
-        match may_ask {
-            Ok(()) => public_json(self.description.clone()),
-            Err(refusal) => refusal.into_response(),
-        }
+        public_json(self.description.clone())
     }
 
-    /// Answers a call with a signed status, and counts it against its address if nobody signed it or it
-    /// fails.
+    /// Answers a call with a signed status.
+    ///
+    /// An address that fails too often gets 429, except for valid status reads: every device polls, and
+    /// many share an address.
     pub(super) async fn answer(
         self: &Arc<Self>,
         from: AddressKey,
         request: Request,
     ) -> Result<String, Refusal> {
-        self.limits().may_ask(&from)?;
-        if is_about_a_space(&request) {
+        let asked = self.limits().asked.take(from, Instant::now());
+        asked.map_err(Refusal::too_many)?;
+        let is_read = request.method() == Method::GET;
+        let allowed = self.limits().may_ask(&from);
+        let blocked = match allowed {
+            Err(refusal) if !is_read => return Err(refusal),
+            allowed => allowed.err(),
+        };
+        let is_unsigned = is_about_a_space(&request);
+        let answer = match is_unsigned {
+            true => self.answer_about_space(from, request).await,
+            false => self.signed_answer(from, request).await,
+        };
+        // Signature failures have their own limit.
+        let is_failure =
+            |it: &Refusal| it.status.is_client_error() && it.status != StatusCode::UNAUTHORIZED;
+        if (is_unsigned && !is_read) || answer.as_ref().is_err_and(is_failure) {
             self.limits().failed.count(from, Instant::now());
-            return self.answer_about_space(from, request).await;
         }
-        let answer = self.signed_answer(from, request).await;
-        let is_askers_fault = |refusal: &Refusal| refusal.status.is_client_error();
-        if answer.as_ref().is_err_and(is_askers_fault) {
-            self.limits().failed.count(from, Instant::now());
-        }
-        answer
+        answer.map_err(|refusal| blocked.unwrap_or(refusal))
     }
 
     async fn signed_answer(
@@ -124,7 +130,7 @@ impl Calls {
     ) -> Result<String, Refusal> {
         let (parts, body) = request.into_parts();
         let (subscription, call) = Call::read(parts.method.as_str(), parts.uri.path())?;
-        if matches!(call, Call::Pay | Call::Manage | Call::Remind) {
+        if matches!(call, Call::Pay | Call::Remind) {
             return Err(no_money());
         }
         let body = read_body(body, MOST_BODY_BYTES).await?;
@@ -143,13 +149,11 @@ impl Calls {
             request.check(authorization.as_deref(), &subscription, now)
         });
         let signed = checked.await?.map_err(|why| self.not_signed(from, why))?;
-        let asked = self.limits().asked.take(subscription, Instant::now());
-        asked.map_err(Refusal::too_many)?;
         let id = SubscriptionId::Account(subscription);
         match call {
             Call::Attach => self.attach(&signed, &body, from).await?,
             Call::Detach => self.detach(&signed).await?,
-            Call::Status | Call::Pay | Call::Manage | Call::Remind => return self.status(id).await,
+            Call::Status | Call::Pay | Call::Remind => return self.status(id).await,
         }
         self.settle(&id).await?;
         self.status(id).await
@@ -162,12 +166,50 @@ impl Calls {
             Some(subscription) => self.room(subscription).await?,
             None => None,
         };
-        let signed = self.off_the_sockets(move |hosting| {
-            let (policy, host, now) = (&hosting.policy, hosting.key.did(), (hosting.clock)());
-            let status = Status::of(id, found.as_ref(), room.as_ref(), policy, host, now);
-            status.sign(&hosting.key).to_json()
-        });
-        signed.await
+        let Hosting {
+            store,
+            policy,
+            key,
+            upkeep,
+            clock,
+        } = &self.hosting;
+        let mut status = Status::of(
+            id,
+            found.as_ref(),
+            room.as_ref(),
+            policy,
+            key.did(),
+            clock(),
+        );
+        if let Some(carry) = found.as_ref().and_then(|it| it.carry.as_ref()) {
+            let is_full = status.fullness() > Fullness::HasRoom;
+            let since = store.track_full(&carry.space, is_full, status.at).await?;
+            status.full = since.map(|since| QuotaNotice {
+                since,
+                until: since.saturating_add(policy.grace_seconds),
+            });
+        }
+        // On reading this from a paid host, a client closes its carry space for good (06 §4).
+        let is_dropped = !policy.is_free
+            && !status.is_carrying
+            && matches!(status.state, State::None | State::Lapsed);
+        let revision = found.map(|it| it.revision);
+        match id {
+            SubscriptionId::Account(_)
+                if is_dropped && !upkeep.is_current(&id, revision).await? =>
+            {
+                let why =
+                    "the host cannot confirm this subscription against its backup: try again later";
+                return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
+            }
+            SubscriptionId::Space(space) if status.is_carrying => {
+                let held = store.held_as(&[space]).await?.pop().flatten();
+                status.read_key = held.and_then(|held| held.read_key);
+            }
+            _ => {}
+        }
+        self.off_the_sockets(move |hosting| status.sign(&hosting.key).to_json())
+            .await
     }
 
     /// What the spaces of an account's subscription take; `None` where it has no carry space.
@@ -185,7 +227,10 @@ impl Calls {
     }
 
     fn not_signed(&self, from: AddressKey, why: NotSigned) -> Refusal {
-        self.limits().badly_signed.count(from, Instant::now());
+        // A wrong clock is an honest mistake, and is detected before any verification.
+        if why != NotSigned::Stale {
+            self.limits().badly_signed.count(from, Instant::now());
+        }
         Refusal::new(StatusCode::UNAUTHORIZED, why)
     }
 

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use front::AddressKey;
-use hosting::attach::{AttachRefusal, Attached, InvitedSpace, Known, attach};
+use hosting::attach::{AttachRefusal, Attached, Known, attach};
 use hosting::call::Call;
-use hosting::pass::Pass;
 use hosting::reasons::End;
 use hosting::replay::{Remembered, Repeat};
 use hosting::request::SignedRequest;
@@ -64,7 +63,7 @@ impl Calls {
             }
             let change = SubscriptionChange {
                 request: Some(&request),
-                asked: Some(&new_space(&carry_space)),
+                asked: Some(&NewSpace::from(&carry_space.constitution)),
                 delete_at: request.now + End::Replaced.keeps_for(),
                 ..SubscriptionChange::new(&subscription, replaces)
             };
@@ -144,8 +143,13 @@ impl Calls {
         let Some(subscription) = self.hosting.store.subscription(id).await? else {
             return Ok(());
         };
-        let settled = self.hosting.upkeep.settle(id, subscription.revision);
-        match settled.await {
+        let upkeep = &self.hosting.upkeep;
+        let mut is_settled = upkeep.settle(id, subscription.revision).await;
+        if is_settled && let Some(carry) = &subscription.carry {
+            // A carry space that was attached before may already hold acknowledged passes.
+            is_settled = upkeep.wait_for_passes(&carry.space).await;
+        }
+        match is_settled {
             true => Ok(()),
             false => Err(Refusal::unavailable()),
         }
@@ -156,23 +160,5 @@ impl From<AttachRefusal> for Refusal {
     fn from(why: AttachRefusal) -> Refusal {
         let status = StatusCode::from_u16(why.http_status());
         Refusal::new(status.unwrap_or(StatusCode::BAD_REQUEST), why)
-    }
-}
-
-/// The space of a pass as it is to be held.
-pub(super) fn passed_space(pass: &Pass) -> NewSpace {
-    NewSpace {
-        space: pass.space().id(),
-        constitution: pass.space().canonical(),
-        read_key: pass.read_key(),
-    }
-}
-
-/// A carry space as it is to be held.
-pub(super) fn new_space(invited: &InvitedSpace) -> NewSpace {
-    NewSpace {
-        space: invited.constitution.id(),
-        constitution: invited.constitution.canonical(),
-        read_key: Some(invited.read_key),
     }
 }

@@ -67,14 +67,10 @@ pub fn routes(hosting: Hosting, config: &HostingConfig) -> Router {
         .with_state(Arc::new(Calls::new(hosting, config)))
 }
 
-async fn describe(
-    State(calls): State<Arc<Calls>>,
-    Extension(from): Extension<AddressKey>,
-    method: Method,
-) -> Response {
+async fn describe(State(calls): State<Arc<Calls>>, method: Method) -> Response {
     let response = match method {
         Method::OPTIONS => preflight(),
-        method => calls.describe(from, &method),
+        method => calls.describe(&method),
     };
     for_all_pages(response, "description")
 }

@@ -12,12 +12,12 @@ use hosting::own::{Handed, Known, PassNotTaken, take_pass};
 use hosting::reasons::End;
 use hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
-use store::{SubscriptionChange, Suspended, Written};
+use store::{NewSpace, SubscriptionChange, Suspended, Written};
 use tokio::time::Instant;
 
 use super::answer::Refusal;
 use super::calls::{Calls, no_money, read_body};
-use super::carrying::{TRIES, passed_space};
+use super::carrying::TRIES;
 
 /// The longest body that a pass comes in: a lawful constitution can be long (08 §17.2).
 const MOST_PASS_BYTES: usize = 1 << 20;
@@ -60,13 +60,11 @@ impl Calls {
         for _ in 0..TRIES {
             let had = store.subscription(&id).await?;
             let replaces = had.as_ref().map(|had| had.revision);
-            let current_key = store.current_read_key(&space).await?;
             let (body, now) = (body.clone(), (self.hosting.clock)());
             let taken = self.off_the_sockets(move |hosting| {
                 let known = Known {
                     space,
                     subscription: had.as_ref(),
-                    current_key,
                     policy: &hosting.policy,
                     now,
                 };
@@ -91,7 +89,7 @@ impl Calls {
                 made.map_err(Refusal::too_many)?;
             }
             let change = SubscriptionChange {
-                asked: Some(&passed_space(&pass)),
+                asked: Some(&NewSpace::from(pass.space())),
                 delete_at: now + End::Replaced.keeps_for(),
                 ..SubscriptionChange::new(&subscription, replaces)
             };

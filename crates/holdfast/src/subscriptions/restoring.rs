@@ -5,12 +5,10 @@ use bucket::{Bucket, BucketError};
 use futures::StreamExt;
 use hosting::attach::open_carry;
 use hosting::document::BucketSecret;
-use hosting::policy::CarrySpaceRules;
+use hosting::pass::pass_key;
 use hosting::reasons::End;
-use hosting::subscription::Subscription;
-use store::{NewSpace, SubscriptionChange, Subscriptions, Written};
-
-use super::carrying::{new_space, passed_space};
+use hosting::subscription::{Subscription, SubscriptionId};
+use store::{HostingStore, NewSpace, SubscriptionChange, Written};
 
 /// Subscriptions written to the database in one step.
 const PAGE: usize = 500;
@@ -32,10 +30,9 @@ pub struct RestoredSubscriptions {
 /// # Errors
 /// What stands in the way, in words for the operator.
 pub async fn restore(
-    store: &dyn Subscriptions,
+    store: &dyn HostingStore,
     bucket: &Bucket,
     secret: &BucketSecret,
-    rules: CarrySpaceRules,
     now: u64,
 ) -> Result<RestoredSubscriptions> {
     let mut restored = RestoredSubscriptions::default();
@@ -51,9 +48,9 @@ pub async fn restore(
             Err(error) => return Err(error.into()),
         };
         restored.listed += 1;
-        match asked_by(&subscription, rules) {
-            Ok(asked) => page.push((subscription, asked)),
-            Err(()) => restored.unreadable += 1,
+        match asked_by(store, &subscription).await? {
+            None if subscription.asks_by().is_some() => restored.unreadable += 1,
+            asked => page.push((subscription, asked)),
         }
         if page.len() == PAGE {
             restored.lost += take_in(store, &page, now).await?;
@@ -66,7 +63,7 @@ pub async fn restore(
 
 /// Takes in what the database lacks of these, and says of how many it did.
 async fn take_in(
-    store: &dyn Subscriptions,
+    store: &dyn HostingStore,
     page: &[(Subscription, Option<NewSpace>)],
     now: u64,
 ) -> Result<u64> {
@@ -101,15 +98,24 @@ async fn take_in(
     Ok(lost)
 }
 
-/// What a subscription asks for by itself.
-fn asked_by(subscription: &Subscription, rules: CarrySpaceRules) -> Result<Option<NewSpace>, ()> {
-    if let Some(carry) = &subscription.carry {
-        let invited = open_carry(carry, rules).map_err(|_| ())?;
-        return Ok(Some(new_space(&invited)));
-    }
-    if subscription.asks_by().is_none() {
-        return Ok(None);
-    }
-    let pass = subscription.own_pass().ok_or(())?;
-    Ok(Some(passed_space(&pass)))
+/// The space that a subscription references directly: its carry space, or the space whose own it is.
+/// If the invite or pass is unreadable, the space is looked up among those just restored.
+async fn asked_by(
+    store: &dyn HostingStore,
+    subscription: &Subscription,
+) -> Result<Option<NewSpace>> {
+    let (space, constitution) = match (&subscription.carry, subscription.id) {
+        (Some(carry), _) => (
+            carry.space,
+            open_carry(carry).ok().map(|it| it.constitution),
+        ),
+        (None, SubscriptionId::Space(space)) if subscription.pass.is_some() => {
+            (space, subscription.own_pass().map(|it| it.space().clone()))
+        }
+        _ => return Ok(None),
+    };
+    Ok(match constitution {
+        Some(constitution) => Some(NewSpace::from(&constitution)),
+        None => store.space_by_pass_key(&space, &pass_key(&space)).await?,
+    })
 }

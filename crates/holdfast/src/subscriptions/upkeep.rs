@@ -6,16 +6,17 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bucket::{Bucket, FlushError, delete_document, document_subscription};
+use bucket::{Bucket, BucketError, FlushError, delete_document, document_subscription};
 use futures::future::BoxFuture;
 use hosting::document::BucketSecret;
 use hosting::policy::Policy;
 use hosting::subscription::{Subscription, SubscriptionId};
 use hosting::sweep::Reading;
+use minca_record::content_id::ContentId;
 use store::{HostingStore, StoreError, room_of};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 mod sweeping;
 
@@ -35,6 +36,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// How long a call waits for the bucket.
 const SETTLES_WITHIN: Duration = Duration::from_secs(10);
+
+/// How often a call checks whether pending passes have been applied.
+const PASS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Has a worker look at which spaces are held now.
 pub type SpacesChanged = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
@@ -130,6 +134,39 @@ impl Upkeep {
     pub async fn wait_for_document(&self, id: &SubscriptionId, revision: u64) -> bool {
         let documented = timeout(SETTLES_WITHIN, self.until_documented(id, revision)).await;
         documented.unwrap_or(false)
+    }
+
+    /// Waits until the owner of a carry space, in any process, has applied its pending passes. False on
+    /// timeout or store failure.
+    pub(super) async fn wait_for_passes(&self, carry_space: &ContentId) -> bool {
+        let store = &self.parts.store;
+        let applied = async {
+            while !store.changed_passes_of(carry_space, 1).await?.is_empty() {
+                sleep(PASS_POLL_INTERVAL).await;
+            }
+            Ok::<_, StoreError>(())
+        };
+        matches!(timeout(SETTLES_WITHIN, applied).await, Ok(Ok(())))
+    }
+
+    /// Whether the database, which has a subscription at `revision` or not at all, is known to be no older
+    /// than the bucket. False after a rollback, during a restore, or if the bucket cannot say.
+    pub(super) async fn is_current(
+        &self,
+        id: &SubscriptionId,
+        revision: Option<u64>,
+    ) -> Result<bool, StoreError> {
+        let parts = &self.parts;
+        // A swept subscription's document outlives its row for a moment.
+        let swept = parts.store.documents_to_delete(PAGE).await?;
+        let swept = swept.iter().find(|(swept, _)| swept == id);
+        let revision = revision.or(swept.map(|(_, revision)| *revision));
+        let document = parts.bucket.get_subscription(id, &parts.secret);
+        Ok(match timeout(SETTLES_WITHIN, document).await {
+            Ok(Ok(document)) => Some(document.revision) <= revision,
+            Ok(Err(BucketError::NotFound)) => true,
+            Ok(Err(_)) | Err(_) => false,
+        })
     }
 
     fn reading(&self) -> MutexGuard<'_, Reading> {

@@ -94,8 +94,6 @@ fn a_carry_space_is_attached_and_the_rest_of_the_subscription_stays() {
     assert_eq!(carry.account, did("account"));
     assert_eq!(*carry.invite, *carry_invite());
     assert_eq!(attached.replaces, None);
-    let read_key = space("carry").read_key().copied();
-    assert_eq!(Some(attached.carry_space.read_key), read_key);
     let mut without = attached.subscription.clone();
     without.carry = None;
     without.revision = had.revision;
@@ -103,9 +101,8 @@ fn a_carry_space_is_attached_and_the_rest_of_the_subscription_stays() {
     assert_eq!(attached.subscription.revision, had.revision + 1);
 
     // What is kept of it reads again when the host starts.
-    let again = open_carry(&carry, Policy::paid().carry_spaces).unwrap();
+    let again = open_carry(&carry).unwrap();
     assert_eq!(again.constitution.id(), carry.space);
-    assert_eq!(again.read_key, attached.carry_space.read_key);
 }
 
 #[test]
@@ -201,15 +198,4 @@ fn only_the_accounts_own_invite_to_its_own_private_space_is_taken() {
             "{no_invite}: {why}"
         );
     }
-}
-
-#[test]
-fn a_second_founder_is_taken_where_the_operator_says_so() {
-    let (account, some_key) = (key("account"), SpaceKey::new([5; 32]));
-    let shared = private_space(&[did("other"), account.did()], &some_key);
-    let invite = invite(&shared, Some(&some_key), None, &account, None);
-    let body = body(&account.did().to_string(), &invite);
-    let mut policy = Policy::paid();
-    policy.carry_spaces.one_founder = false;
-    assert!(ask(&body, Some(&paid()), &policy).is_ok());
 }

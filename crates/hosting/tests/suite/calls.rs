@@ -7,12 +7,11 @@ use proptest::prelude::*;
 
 use testkit::accounts::{NOW, did, key};
 
-const CALLS: [(&str, &str, Call); 6] = [
+const CALLS: [(&str, &str, Call); 5] = [
     ("GET", "", Call::Status),
     ("PUT", "/carry", Call::Attach),
     ("DELETE", "/carry", Call::Detach),
     ("POST", "/pay", Call::Pay),
-    ("POST", "/manage", Call::Manage),
     ("POST", "/remind", Call::Remind),
 ];
 
@@ -64,9 +63,7 @@ fn a_repeated_request_changes_nothing() {
         let expected = match call {
             Call::Status => [Repeat::Answer; 3],
             Call::Attach | Call::Detach => [go, Repeat::AnswerStatus, Repeat::Refuse(503)],
-            Call::Pay | Call::Manage | Call::Remind => {
-                [go, Repeat::Refuse(409), Repeat::Refuse(503)]
-            }
+            Call::Pay | Call::Remind => [go, Repeat::Refuse(409), Repeat::Refuse(503)],
         };
         assert_eq!(answers, expected, "{call:?}");
     }

@@ -4,7 +4,6 @@ use hosting::attach::open_carry;
 use hosting::carry_space::{CarrySpace, Entry, NoEntry};
 use hosting::names::{CARRY_CLOSED, PASSES};
 use hosting::pass::{Pass, PassRefusal, pass_body, pass_key};
-use hosting::policy::Policy;
 use hosting::subscription::Carry;
 use minca_record::constitution::{ConstitutionError, Unknown};
 use minca_record::derive::SpaceKey;
@@ -13,17 +12,13 @@ use minca_record::version::Checked;
 
 use testkit::accounts::{Record, carry_invite, did, key, note, sealed, some_id, space, space_key};
 
-fn reader_with(policy: &Policy) -> CarrySpace {
+fn reader() -> CarrySpace {
     let carry = Carry {
         account: did("account"),
         space: space("carry").id(),
         invite: carry_invite().into(),
     };
-    open_carry(&carry, policy.carry_spaces).unwrap().reader
-}
-
-fn reader() -> CarrySpace {
-    reader_with(&Policy::paid())
+    open_carry(&carry).unwrap().reader
 }
 
 /// The pass that a record of the vectors' carry space is.
@@ -67,14 +62,11 @@ fn a_pass_counts_by_the_account_and_by_keys_that_speak_for_all_of_it() {
     let own = record(PASSES, &at, body.clone()).sign(&account);
     assert_eq!(pass_in(&own).space().id(), space("public").id());
     let device = by_a_device("/").sign(&key("other"));
-    assert_eq!(pass_in(&device).read_key(), None);
+    assert_eq!(pass_in(&device).space().id(), space("public").id());
 
     // An app that may write records plants no pass.
     let app = by_a_device("/record").sign(&key("other"));
     assert_eq!(refused(&app), NoEntry::Author);
-    let mut policy = Policy::paid();
-    policy.carry_spaces.account_write = false;
-    assert!(reader_with(&policy).read(&app).is_ok());
 
     let stranger = record(PASSES, &at, body).sign(&key("other"));
     assert_eq!(refused(&stranger), NoEntry::Author);
@@ -119,7 +111,7 @@ fn what_is_no_pass_says_why() {
     assert_eq!(refused(&sign(itself)), PassRefusal::Itself.into());
 
     let mut newer = body.clone();
-    newer.insert("v", 2u32);
+    newer.insert("v", 3u32);
     let newer = record(PASSES, &at, newer);
     assert_eq!(refused(&sign(newer)), PassRefusal::Version.into());
 }
@@ -130,7 +122,6 @@ fn a_pass_for_a_space_that_nobody_can_judge_is_told_from_a_bad_one() {
     unknown.insert("minca", "constitution/2");
     let unknown = Object::from([("v", Value::from(1u32)), ("space", unknown.into())]);
     let unsupported = Pass::read(&unknown.into()).unwrap_err();
-    assert!(unsupported.is_unsupported());
     let expected = ConstitutionError::NotJudged(Unknown::Format);
     assert_eq!(unsupported, PassRefusal::Space(expected));
 }

@@ -19,7 +19,7 @@ fn description() -> Description {
 #[test]
 fn a_host_describes_itself_as_the_protocol_shows_it() {
     let expected = format!(
-        r#"{{"minca":"host/1","did":"{}","name":"Example hosting","free":false,"price":"$4 a month or $36 a year","peer":"/peer","sync":8}}"#,
+        r#"{{"minca":"host/1","did":"{}","name":"Example hosting","free":false,"price":"$4 a month or $36 a year","peer":"/peer"}}"#,
         did("host")
     );
     assert_eq!(description().to_json(), expected);

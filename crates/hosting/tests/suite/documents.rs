@@ -21,14 +21,12 @@ fn full() -> Subscription {
     Subscription {
         paid_until: NOW,
         revision: 7,
-        renews: Some(false),
         carry: Some(Carry {
             account: did("account"),
             space: some_id(1),
             invite: "invite".into(),
         }),
         pass: Some(json(r#"{"v": 1,  "b": 9007199254740993}"#)),
-        customer: Some("cus_\u{1F600}\"".into()),
         invoice: Some(Invoice {
             at: NOW,
             json: json(&format!(r#"{{"plan":"a","at":{NOW}}}"#)),
@@ -55,7 +53,7 @@ fn a_document_reads_as_it_was_written_and_keeps_what_it_doesnt_know() {
     let sealed = write(&subscription, Some((&secret(1), [3; 12]))).unwrap();
     assert_eq!(read(&name(), &sealed, &secret(1)), Ok(subscription.clone()));
     let text = String::from_utf8(sealed).unwrap();
-    for hidden in ["carry", "invite", "cus_", "pass", "plan", "latest"] {
+    for hidden in ["carry", "invite", "pass", "plan", "latest"] {
         assert!(!text.contains(hidden), "{hidden} in {text}");
     }
     // Not to the last digit alone, but to the last space.
@@ -96,7 +94,7 @@ fn a_document_counts_under_its_own_name_and_its_hosts_secret_alone() {
 fn what_is_in_the_clear_beside_what_is_sealed_doesnt_count() {
     let document = write(&full(), Some((&secret(1), [3; 12]))).unwrap();
     let text = String::from_utf8(document).unwrap();
-    let added = text.replacen('{', r#"{"customer":"cus_other","#, 1);
+    let added = text.replacen('{', r#"{"pass":{},"#, 1);
     assert_eq!(read(&name(), added.as_bytes(), &secret(1)), Ok(full()));
 }
 
@@ -114,7 +112,6 @@ fn a_member_that_isnt_what_it_should_be_is_named() {
         (r#""paidUntil":0"#, "since"),
         (r#""paidUntil":0,"since":1,"rev":"2""#, "rev"),
         (r#""paidUntil":0,"since":1,"carry":{}"#, "carry"),
-        (r#""paidUntil":0,"since":1,"customer":7"#, "customer"),
         (
             r#""paidUntil":0,"since":1,"invoice":{"plan":"a"}"#,
             "invoice",
@@ -135,15 +132,11 @@ proptest! {
     #[test]
     fn whatever_is_kept_comes_back(
         (paid_until, since, revision) in (0..1u64 << 53, 0..1u64 << 53, 0..1u64 << 53),
-        renews: Option<bool>,
-        customer in proptest::option::of(".{0,12}"),
         nonce: [u8; 12],
     ) {
         let subscription = Subscription {
             paid_until,
             revision,
-            renews,
-            customer: customer.map(Into::into),
             ..Subscription::new(SubscriptionId::Space(some_id(2)), since)
         };
         let name = document_name(&subscription.id);

@@ -2,7 +2,7 @@
 
 use hosting::call::{NoCall, SpaceCall};
 use hosting::own::{Handed, Known, PassNotTaken, take_pass};
-use hosting::pass::{Pass, pass_body};
+use hosting::pass::pass_body;
 use hosting::policy::Policy;
 use hosting::reasons::End;
 use hosting::subscription::{Subscription, SubscriptionId};
@@ -10,9 +10,7 @@ use hosting::sweep::Sweep;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
-use minca_record::did::Did;
 use minca_record::json::{Object, Value};
-use proptest::prelude::*;
 
 use testkit::accounts::{DAY, NOW, did, list, read, space, space_key, text, vectors};
 
@@ -29,7 +27,6 @@ fn known<'a>(space: ContentId, had: Option<&'a Subscription>, policy: &'a Policy
     Known {
         space,
         subscription: had,
-        current_key: None,
         policy,
         now: NOW,
     }
@@ -74,11 +71,7 @@ fn the_vectors_passes_are_taken_if_they_open() {
     for case in list(&vectors()["passes"]) {
         let body = read(&case["body"]);
         let id = text(&case["body"]["space"]["id"]).parse().unwrap();
-        let named = Pass::read(&body).ok().and_then(|pass| pass.read_key());
-        let known = Known {
-            current_key: named,
-            ..known(id, None, &policy)
-        };
+        let known = known(id, None, &policy);
         let taken = take_pass(&handing(body), &known);
         let name = &case["name"];
         assert_eq!(taken.is_ok(), case["opens"], "{name}: {taken:?}");
@@ -90,8 +83,8 @@ fn the_vectors_passes_are_taken_if_they_open() {
         let Handed { subscription, pass } = taken.unwrap();
         assert_eq!(subscription.id, SubscriptionId::Space(id));
         let kept = subscription.own_pass().unwrap();
-        assert_eq!(kept.read_key(), pass.read_key(), "{name}");
-        assert_eq!(kept.read_key(), named);
+        assert_eq!(kept.space().id(), pass.space().id(), "{name}");
+        assert!(!subscription.pass.unwrap().as_str().contains("\"read\""));
     }
 }
 
@@ -176,74 +169,4 @@ fn a_sweep_ends_it_as_an_accounts() {
     assert_eq!(swept(0, &charges), Sweep::Detach(End::Swept));
     assert_eq!(swept(0, &free), Sweep::Keep);
     assert_eq!(swept(0, &for_named), Sweep::Detach(End::NotNamed));
-}
-
-/// Keys of the vectors' private space: one that its history doesn't name, the constitution's, and one
-/// that it comes to name.
-fn keys() -> [SpaceKey; 3] {
-    [
-        SpaceKey::new([9; 32]),
-        space_key("private", "key"),
-        space_key("private", "later_key"),
-    ]
-}
-
-#[test]
-fn a_made_up_read_key_is_refused() {
-    let (private, policy) = (space("private"), Policy::free(None));
-    let keys = keys();
-    let [made_up, first, _] = keys.each_ref().map(|key| pass_for(&private, Some(key)));
-    let [_, first_key, later_key] = keys.map(|key| Some(key.read_key().did()));
-    let taken = take_pass(&first, &known(private.id(), None, &policy));
-    let had = taken.unwrap().unwrap().subscription;
-    for had in [None, Some(&had)] {
-        for current_key in [None, first_key, later_key] {
-            let known = Known {
-                current_key,
-                ..known(private.id(), had, &policy)
-            };
-            let refusal = take_pass(&made_up, &known).unwrap_err();
-            assert_eq!(
-                (refusal, refusal.http_status()),
-                (PassNotTaken::UnknownKey, 400)
-            );
-        }
-    }
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
-
-    /// Whoever hands over what, in whatever order, before the host has the history and after: the key
-    /// that the pass is kept with is the first, until somebody hands over the current one.
-    #[test]
-    fn only_the_current_key_takes_the_place_of_the_first(
-        before in proptest::collection::vec(0..3usize, 0..5),
-        after in proptest::collection::vec(0..3usize, 0..5),
-    ) {
-        let (private, keys, policy) = (space("private"), keys(), Policy::free(None));
-        let later: Did = keys[2].read_key().did();
-        let before = before.into_iter().map(|place| (place, None));
-        let after = after.into_iter().map(|place| (place, Some(later)));
-        let mut had: Option<Subscription> = None;
-        let mut expected: Option<usize> = None;
-        for (place, current_key) in before.chain(after) {
-            let known = Known {
-                current_key,
-                ..known(private.id(), had.as_ref(), &policy)
-            };
-            let taken = take_pass(&pass_for(&private, Some(&keys[place])), &known);
-            let is_known = place == 1 || (place == 2 && current_key.is_some());
-            prop_assert_eq!(taken.is_ok(), is_known, "{} with {:?}", place, expected);
-            if is_known {
-                expected = expected.max(Some(place));
-            }
-            if let Ok(Some(taken)) = taken {
-                had = Some(taken.subscription);
-            }
-            let key = had.as_ref().and_then(Subscription::own_pass);
-            let key = key.and_then(|pass| pass.read_key());
-            prop_assert_eq!(key, expected.map(|place| keys[place].read_key().did()));
-        }
-    }
 }

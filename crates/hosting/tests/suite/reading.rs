@@ -69,7 +69,6 @@ proptest! {
     fn reading_never_panics(value in nearly_good(), text in SOME_TEXT) {
         let bytes = value.canonical();
         if let Ok(pass) = Pass::read(&value) {
-            prop_assert_eq!(pass.read_key().is_some(), pass.space().is_private());
             prop_assert_eq!(pass_key(&pass.space().id()).len(), 45);
         }
         let _ = (DescribedHost::read(&bytes), peer_address(&text, &text));

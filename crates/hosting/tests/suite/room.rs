@@ -11,9 +11,7 @@ fn passed(n: u8, bytes: u64, is_carried: bool) -> PassedSpace {
         space: some_id(n),
         bytes,
         is_carried,
-        is_served_for_others: false,
         have_others_room: false,
-        is_read_key_known: true,
     }
 }
 
@@ -84,7 +82,6 @@ fn there_is_a_most_of_spaces() {
 #[test]
 fn the_largest_spaces_of_a_subscription_far_over_are_frozen() {
     let shared = PassedSpace {
-        is_served_for_others: true,
         have_others_room: true,
         ..passed(1, 90, true)
     };
@@ -99,15 +96,13 @@ fn the_largest_spaces_of_a_subscription_far_over_are_frozen() {
 }
 
 fn some_spaces() -> impl Strategy<Value = Vec<PassedSpace>> {
-    let space = (0..200u64, any::<[bool; 4]>());
+    let space = (0..200u64, any::<[bool; 2]>());
     proptest::collection::vec(space, 0..12).prop_map(|spaces| {
-        let space = |(n, (bytes, [a, b, c, d])): (usize, (u64, [bool; 4]))| PassedSpace {
+        let space = |(n, (bytes, [a, b])): (usize, (u64, [bool; 2]))| PassedSpace {
             space: some_id(n as u8),
             bytes,
             is_carried: a,
-            is_served_for_others: b,
-            have_others_room: b && c,
-            is_read_key_known: d,
+            have_others_room: b,
         };
         spaces.into_iter().enumerate().map(space).collect()
     })
@@ -132,26 +127,5 @@ proptest! {
             space.is_carried = room.carried.contains(&space.space);
         }
         prop_assert_eq!(Room::of(Some(quota), 10, &again), room);
-    }
-
-    #[test]
-    fn a_made_up_pass_shows_nobody_how_large_a_space_is(
-        spaces in some_spaces(),
-        quota in 0..400u64,
-        (one, other) in (any::<u64>(), any::<u64>()),
-        have_others_room: bool,
-    ) {
-        let made_up = |bytes| {
-            let space = PassedSpace {
-                is_served_for_others: true,
-                have_others_room,
-                is_read_key_known: false,
-                ..passed(99, bytes, false)
-            };
-            let mut spaces = spaces.clone();
-            spaces.insert(0, space);
-            Room::of(Some(quota), 10, &spaces)
-        };
-        prop_assert_eq!(made_up(one), made_up(other));
     }
 }

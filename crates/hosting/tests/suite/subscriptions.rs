@@ -226,16 +226,9 @@ fn a_space_that_pays_for_itself_is_carried_while_it_does() {
     );
     subscription.pay_until(NOW);
     let paid = status(&subscription);
-    let read_key = Some(later.read_key().did());
-    assert_eq!(
-        (paid.is_carrying, paid.spaces, paid.read_key),
-        (true, 1, read_key)
-    );
+    assert_eq!((paid.is_carrying, paid.spaces), (true, 1));
     // Anybody may ask, and isn't told how large it is, nor how full.
-    assert_eq!(
-        (paid.bytes, paid.quota, paid.is_full, paid.frozen),
-        (None, None, false, 0)
-    );
+    assert_eq!((paid.bytes, paid.quota, paid.full), (None, None, None));
 }
 
 #[test]
@@ -249,7 +242,7 @@ fn an_unknown_subscription_has_a_status() {
 }
 
 /// What a status may have: the table of 08 §7.
-const MEMBERS: [&str; 15] = [
+const MEMBERS: [&str; 14] = [
     "subscription",
     "host",
     "state",
@@ -261,7 +254,6 @@ const MEMBERS: [&str; 15] = [
     "bytes",
     "quota",
     "full",
-    "frozen",
     "readKey",
     "balance",
     "daily",
@@ -272,13 +264,11 @@ proptest! {
     fn a_status_names_nobody_but_its_host_and_subscription(
         paid_until in 0..2 * NOW,
         has_carry: bool,
-        customer in "[A-Z]{12}",
         carried in proptest::collection::vec(any::<u8>(), 0..5),
         is_free: bool,
     ) {
         let subscription = Subscription {
             carry: has_carry.then(carry),
-            customer: Some(customer.clone().into()),
             invoice: invoice(NOW),
             ..subscription(paid_until)
         };

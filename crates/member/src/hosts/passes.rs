@@ -50,11 +50,15 @@ pub fn change(passed: &KnownSpace, written: Option<&Opened>) -> Change {
     let Some(Opened::Body(body)) = written else {
         return Change::Write(due);
     };
-    let is_known = |pass: &Pass| {
-        let read_key = pass.read_key();
-        read_key.is_none_or(|passed| space.read_keys().any(|held| held.did() == passed))
+    let named = body.as_object().and_then(|it| it.get("readKey")?.as_str());
+    let is_unknown = |named| {
+        !space
+            .read_keys()
+            .any(|held| held.did().to_string() == named)
     };
-    if *body == Value::from(due.clone()) || Pass::read(body).is_ok_and(|pass| !is_known(&pass)) {
+    if *body == Value::from(due.clone())
+        || (Pass::read(body).is_ok() && named.is_some_and(is_unknown))
+    {
         return Change::Stay;
     }
     Change::Write(due)

@@ -358,9 +358,10 @@ impl State {
         current.collect()
     }
 
-    /// The carry space of the one subscription that has one.
+    /// The only attached carry space.
     pub(crate) fn only_carry(&self) -> String {
         let mut attached = self.attached();
+        attached.dedup();
         assert_eq!(attached.len(), 1);
         attached.remove(0)
     }

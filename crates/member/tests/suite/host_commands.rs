@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use hosting::call::Call;
-use hosting::pass::pass_key;
+use hosting::pass::{pass_body, pass_key};
 use hosting::policy::Policy;
 use member::clock::UnixTime;
 use member::folder::MemberFolder;
 use member::hosts::passes::close_carry_space;
+use member::space::Opened;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use tempfile::TempDir;
@@ -129,20 +130,20 @@ async fn a_changed_key_changes_the_pass() {
     let carrier = Carrier::start().await;
     ok(&first, &["host", "use", &carrier.url]).await;
     let notes = space(&first, "Notes");
-    let read_key = || {
-        let state = carrier.state();
-        let contents = state.contents(&state.only_carry());
-        contents.passes[&notes].read_key().unwrap()
-    };
-    let before = read_key();
     ok(&first, &["key", "change"]).await;
     ok(&first, &["sync"]).await;
-    let after = read_key();
-    assert_ne!(before, after);
     let folder = MemberFolder::open(&first).unwrap();
     let replica = folder.replica(&folder.space(notes).unwrap()).unwrap();
-    assert_eq!(after, replica.space().read_key().unwrap().did());
-    drop((replica, folder));
+    let expected = pass_body(
+        replica.space().constitution(),
+        replica.space().current_key(),
+    );
+    assert!(expected.contains("readKey"));
+    let carry = carrier.state().only_carry().parse().unwrap();
+    let carry = folder.replica(&folder.space(carry).unwrap()).unwrap();
+    let written = carry.record(&pass_key(&notes)).unwrap().body;
+    assert!(matches!(written, Opened::Body(body) if body == expected.into()));
+    drop((carry, replica, folder));
 
     // Nothing is written where nothing changed.
     let seq = || {
@@ -176,6 +177,9 @@ async fn two_devices_that_began_at_once_end_with_one_subscription() {
         text(&lines(&status)[0], "subscription").to_owned()
     };
     assert_eq!(subscription(&first).await, subscription(&second).await);
+    // Both subscriptions share the carry space, and leaving ends both.
+    ok(&first, &["host", "leave", &carrier.url]).await;
+    assert!(carrier.attached().is_empty());
 }
 
 #[tokio::test]

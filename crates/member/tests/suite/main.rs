@@ -13,6 +13,7 @@ mod files_and_writes;
 mod host_calls;
 mod host_commands;
 mod host_cuts;
+mod host_vectors;
 mod judging;
 mod over_a_socket;
 mod over_tls;

@@ -14,13 +14,10 @@ use crate::codec::{id, to_integer};
 use crate::subscriptions::{OWN_PASS, asked_by_itself};
 use crate::{NewSpace, StoreError};
 
-/// One that is there changes only with its key: what couldn't be opened before may be now. Whose it
-/// is never changes.
-const ATTACH: &str = "INSERT INTO carry_spaces AS c
+const ATTACH: &str = "INSERT INTO carry_spaces
         (carry, account, is_suspended, read_key, constitution)
     VALUES ($1, $2, EXISTS (SELECT FROM suspended WHERE kind = 0 AND name = $2), $3, $4)
-    ON CONFLICT (carry) DO UPDATE SET read_key = excluded.read_key
-    WHERE c.read_key IS DISTINCT FROM excluded.read_key";
+    ON CONFLICT (carry) DO NOTHING";
 
 /// Holds what a subscription asks for by itself, if it isn't held for it already. What `is_lost` is
 /// known from the bucket, and to be read back from there if it was never held here.
@@ -51,15 +48,9 @@ pub(super) async fn attach(
             return is_attached.then_some(()).ok_or(StoreError::NotHeld);
         }
     };
-    let is_news = match carry {
+    match carry {
         Some(carry) => attach_carry_space(connection, carry, space).await?,
-        None => {
-            ask_by_itself(connection, &asks_by, space).await?;
-            true
-        }
-    };
-    if !is_news {
-        return Ok(());
+        None => ask_by_itself(connection, &asks_by, space).await?,
     }
     let spaces = std::slice::from_ref(&space.space);
     if is_lost && !locked.contains(&space.space) {
@@ -67,6 +58,7 @@ pub(super) async fn attach(
     }
     settle(connection, shards, spaces, locked).await?;
     match carry {
+        // A new invite may open passes that the previous one did not.
         Some(_) => passes::note_all(connection, spaces).await,
         None => Ok(()),
     }
@@ -86,13 +78,12 @@ async fn ask_by_itself(
     passes::ask(connection, asks_by, OWN_PASS, &asked_by_itself(space)).await
 }
 
-/// False where it was attached before, with the same key.
 async fn attach_carry_space(
     connection: &mut PgConnection,
     carry: &Carry,
     space: &NewSpace,
-) -> Result<bool, StoreError> {
-    let written = sqlx::query(ATTACH)
+) -> Result<(), StoreError> {
+    sqlx::query(ATTACH)
         .bind(carry.space.digest().as_slice())
         .bind(carry.account.to_string())
         .bind(space.read_key.map(|key| key.to_string()))
@@ -100,7 +91,7 @@ async fn attach_carry_space(
         .execute(connection)
         .await
         .map_err(failed)?;
-    Ok(written.rows_affected() > 0)
+    Ok(())
 }
 
 /// Nothing where another subscription than `$2` has it attached.
@@ -128,14 +119,17 @@ pub(super) async fn asked_by(
 
 /// Ends all that a carry space asked for, and has it be kept for so long.
 const DETACH: &str = "WITH ended AS (
-        DELETE FROM passes WHERE carry = $1 RETURNING space, waits
+        DELETE FROM passes WHERE carry = $1 RETURNING space, key, waits
     ), read AS (
         DELETE FROM changed_passes WHERE carry = $1
     ), detached AS (
         DELETE FROM carry_spaces WHERE carry = $1 RETURNING carry
     )
-    UPDATE spaces s SET keep_until = greatest(s.keep_until, $2)
-    FROM (SELECT space FROM ended WHERE NOT waits UNION SELECT carry FROM detached) AS gone (id)
+    UPDATE spaces s SET keep_until = greatest(s.keep_until, $2),
+        pass_key = coalesce(nullif(gone.key, $3), s.pass_key)
+    FROM (
+        SELECT space, key FROM ended WHERE NOT waits UNION SELECT carry, NULL FROM detached
+    ) AS gone (id, key)
     WHERE s.id = gone.id";
 
 /// Stops holding a carry space, and the rest of what it [`asked`](asked_by) for.
@@ -150,6 +144,7 @@ pub(super) async fn detach(
     sqlx::query(DETACH)
         .bind(carry.digest().as_slice())
         .bind(to_integer(delete_at))
+        .bind(OWN_PASS)
         .execute(&mut *connection)
         .await
         .map_err(failed)?;

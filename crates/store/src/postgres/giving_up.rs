@@ -1,7 +1,6 @@
 //! How and why spaces are held, and those that nobody asks for any more.
 
 use minca_record::content_id::ContentId;
-use minca_record::did::Did;
 
 use super::error::failed;
 use super::holding::{lock, lock_reasons, settle};
@@ -9,7 +8,7 @@ use super::lease::{begin_for_space, to_number};
 use super::pool::Pool;
 use super::read::digests;
 use super::transaction::Transaction;
-use crate::codec::{did, id, to_integer, to_limit};
+use crate::codec::{id, to_integer, to_limit};
 use crate::failure::corrupt;
 use crate::reasons::{self, HeldRow, WhyRow, why_held};
 use crate::{HeldAs, Lease, Shard, StoreError, WhyHeld};
@@ -32,21 +31,12 @@ pub(super) async fn held_as(
     reasons::held_as(spaces, rows)
 }
 
-/// Of a space of which nothing is stored, the row's key is only what those who ask for it say.
-const CURRENT_READ_KEY: &str = "SELECT read_key FROM spaces WHERE id = $1 AND versions > 0";
-
-pub(super) async fn current_read_key(
-    pool: &Pool,
-    space: &ContentId,
-) -> Result<Option<Did>, StoreError> {
+pub(super) async fn has_unexplained(pool: &Pool) -> Result<bool, StoreError> {
     let mut connection = pool.get().await?;
-    let found: Option<Option<String>> = sqlx::query_scalar(CURRENT_READ_KEY)
-        .bind(space.digest().as_slice())
-        .fetch_optional(&mut *connection)
-        .await
-        .map_err(failed)?;
+    let any = sqlx::query_scalar("SELECT EXISTS (SELECT 1 FROM spaces WHERE is_unexplained)");
+    let any = any.fetch_one(&mut *connection).await.map_err(failed)?;
     connection.done();
-    found.flatten().as_deref().map(did).transpose()
+    Ok(any)
 }
 
 /// What the host knows of the space, and who asks for it, as [`WhyRow`] has it.

@@ -91,8 +91,8 @@ const MAKE: &str = "WITH wanted AS MATERIALIZED (
         ) why
     ), made AS (
         INSERT INTO spaces
-            (id, shard, carried, by_operator, read_key, is_read_key_said, revision, to_restore)
-        SELECT id, shard, false, false, read_key, true, extract(epoch FROM now())::bigint,
+            (id, shard, carried, by_operator, read_key, revision, to_restore)
+        SELECT id, shard, false, false, read_key, extract(epoch FROM now())::bigint,
             CASE WHEN $3 THEN extract(epoch FROM now())::bigint END
         FROM wanted ORDER BY id
         ON CONFLICT (id) DO NOTHING
@@ -101,12 +101,11 @@ const MAKE: &str = "WITH wanted AS MATERIALIZED (
     INSERT INTO constitutions (space, bytes)
     SELECT made.space, wanted.constitution FROM made JOIN wanted USING (id)";
 
-/// For whom spaces are held, as [`HeldFor`] has it. Whoever attached a space as its carry space
-/// showed that it is the founder's, so its read key goes before those of passes (08 §10.3).
+/// For whom spaces are held, as [`HeldFor`] has it. The least restricted pass decides `takes`.
 ///
 /// Asked whether there are any by EXISTS, Postgres may go through all passes once, and not look for
 /// those of each space.
-const HELD_FOR: &str = "SELECT s.space, s.carried, s.is_carry_space, s.takes, s.read_key,
+const HELD_FOR: &str = "SELECT s.space, s.carried, s.is_carry_space, s.takes,
         s.is_unexplained, s.delete_at, s.by_operator, s.keep_until,
         (SELECT true FROM suspended WHERE space = s.id) IS NOT NULL AS is_suspended,
         s.deleting_since IS NOT NULL AS is_being_deleted,
@@ -118,28 +117,18 @@ const HELD_FOR: &str = "SELECT s.space, s.carried, s.is_carry_space, s.takes, s.
             SELECT CASE WHEN p.freezes THEN 2 WHEN c.fullness > 0 THEN 3 ELSE 0 END
             FROM passes p JOIN carry_spaces c ON c.carry = p.carry
             WHERE p.space = s.id AND NOT p.waits AND NOT c.is_suspended
-            ORDER BY p.is_key_known OR coalesce(s.versions > 0 AND s.read_key = p.read_key, false) DESC,
-                p.freezes, c.fullness > 0 LIMIT 1
-        )::smallint AS takes_by_pass,
-        CASE WHEN s.versions = 0 AND s.to_restore IS NULL THEN coalesce(
-            (SELECT read_key FROM carry_spaces WHERE carry = s.id AND NOT is_suspended),
-            (
-                SELECT p.read_key FROM passes p JOIN carry_spaces c ON c.carry = p.carry
-                WHERE p.space = s.id AND NOT p.waits AND NOT c.is_suspended
-                ORDER BY p.has_first_key DESC, p.pass LIMIT 1
-            )
-        ) END AS passed_key
+            ORDER BY p.freezes, c.fullness > 0 LIMIT 1
+        )::smallint AS takes_by_pass
     FROM unnest($1::bytea[]) AS asked (id) JOIN spaces s USING (id)";
 
 /// Writes what follows.
 const HOLD: &str = "UPDATE spaces s SET
         carried = held.carried, is_carry_space = held.is_carry_space, takes = held.takes,
-        is_read_key_said = s.is_read_key_said OR s.read_key IS DISTINCT FROM held.read_key,
-        read_key = held.read_key, is_unexplained = held.is_unexplained, delete_at = held.delete_at,
+        is_unexplained = held.is_unexplained, delete_at = held.delete_at,
         revision = s.revision + held.news::integer
-    FROM unnest($1::bigint[], $2::boolean[], $3::boolean[], $4::smallint[], $5::text[],
-                $6::boolean[], $7::bigint[], $8::boolean[])
-        AS held (space, carried, is_carry_space, takes, read_key, is_unexplained, delete_at, news)
+    FROM unnest($1::bigint[], $2::boolean[], $3::boolean[], $4::smallint[],
+                $5::boolean[], $6::bigint[], $7::boolean[])
+        AS held (space, carried, is_carry_space, takes, is_unexplained, delete_at, news)
     WHERE s.space = held.space";
 
 /// Makes the rows of spaces that are asked for and have none. They are to be read back from the bucket
@@ -194,7 +183,6 @@ pub(super) async fn settle(
         .bind(column(&changed, |(_, now)| now.carried))
         .bind(column(&changed, |(_, now)| now.is_carry_space))
         .bind(column(&changed, |(_, now)| now.takes))
-        .bind(column(&changed, |(_, now)| now.read_key.as_deref()))
         .bind(column(&changed, |(_, now)| now.is_unexplained))
         .bind(column(&changed, |(_, now)| now.delete_at))
         .bind(column(&changed, |(it, now)| now.is_news_after(&it.before)))

@@ -3,7 +3,6 @@
 use engine::rows::Batch;
 use hosting::names::PASSES;
 use minca_record::content_id::ContentId;
-use minca_record::did::Did;
 use minca_record::required::ACCESS_COLLECTIONS;
 use sqlx::PgConnection;
 
@@ -14,8 +13,9 @@ use super::lease::{begin_fenced_for_reasons, to_number};
 use super::pool::Pool;
 use super::read::digests;
 use super::shard_of;
-use crate::codec::{id, optional_id, to_integer, to_limit};
-use crate::{AskedSpace, ChangedPass, Lease, Shard, StoreError};
+use crate::codec::{optional_id, to_integer, to_limit};
+use crate::reasons::{changed_pass, new_space};
+use crate::{AskedSpace, ChangedPass, Lease, NewSpace, Shard, StoreError};
 
 /// What a batch wrote to a space that is attached as a carry space.
 pub(super) struct Written<'a> {
@@ -117,31 +117,6 @@ pub(super) async fn note_all(
     Ok(())
 }
 
-/// Notes of passes for spaces whose read keys change that their histories name theirs: those with the
-/// key that a space had, unless that was made up, and those with the one it has from now on.
-const KNOW_KEYS: &str = "UPDATE passes p SET is_key_known = true
-    FROM unnest($1::bigint[], $2::text[], $3::boolean[]) AS says (space, read_key, was_made_up)
-    JOIN spaces s ON s.space = says.space
-    WHERE p.space = s.id AND NOT p.is_key_known 
-        AND (p.read_key = says.read_key OR (p.read_key = s.read_key AND NOT says.was_made_up))";
-
-/// See [`KNOW_KEYS`]. Before the spaces, by their numbers, have the new keys.
-pub(super) async fn know_keys(
-    connection: &mut PgConnection,
-    changed: &[(i64, Did, bool)],
-) -> Result<(), sqlx::Error> {
-    if changed.is_empty() {
-        return Ok(());
-    }
-    sqlx::query(KNOW_KEYS)
-        .bind(column(changed, |(space, ..)| *space))
-        .bind(column(changed, |(_, read_key, _)| read_key.to_string()))
-        .bind(column(changed, |(.., was_made_up)| *was_made_up))
-        .execute(connection)
-        .await?;
-    Ok(())
-}
-
 /// Those of a carry space that isn't held can't be read.
 const CHANGED: &str = "SELECT noted.carry, noted.key, noted.version
     FROM changed_passes noted JOIN spaces s ON s.id = noted.carry
@@ -160,14 +135,48 @@ pub(super) async fn changed(
         .await
         .map_err(failed)?;
     connection.done();
-    let rows = rows.into_iter().map(|(carry, key, version)| {
-        Ok(ChangedPass {
-            carry_space: id(&carry)?,
-            key,
-            version: id(&version)?,
-        })
-    });
-    rows.collect()
+    rows.into_iter().map(changed_pass).collect()
+}
+
+const CHANGED_OF: &str = "SELECT carry, key, version FROM changed_passes
+    WHERE carry = $1 AND (SELECT carried FROM spaces WHERE id = $1) ORDER BY change LIMIT $2";
+
+pub(super) async fn changed_of(
+    pool: &Pool,
+    carry: &ContentId,
+    limit: usize,
+) -> Result<Vec<ChangedPass>, StoreError> {
+    let mut connection = pool.get().await?;
+    let rows = sqlx::query_as(CHANGED_OF)
+        .bind(carry.digest().as_slice())
+        .bind(to_limit(limit))
+        .fetch_all(&mut *connection)
+        .await
+        .map_err(failed)?;
+    connection.done();
+    rows.into_iter().map(changed_pass).collect()
+}
+
+const SPACE_BY_KEY: &str = "SELECT space, constitution FROM passes WHERE carry = $1 AND key = $2
+    UNION ALL
+    SELECT s.id, c.bytes FROM spaces s JOIN constitutions c USING (space)
+    WHERE pass_key = $2 AND deleting_since IS NULL AND aside_of IS NULL
+    LIMIT 1";
+
+pub(super) async fn space_by_key(
+    pool: &Pool,
+    carry: &ContentId,
+    key: &str,
+) -> Result<Option<NewSpace>, StoreError> {
+    let mut connection = pool.get().await?;
+    let row = sqlx::query_as(SPACE_BY_KEY)
+        .bind(carry.digest().as_slice())
+        .bind(key)
+        .fetch_optional(&mut *connection)
+        .await
+        .map_err(failed)?;
+    connection.done();
+    row.map(new_space).transpose()
 }
 
 /// The space that a record asks for so far. No row where the carry space isn't attached.
@@ -246,7 +255,7 @@ async fn take_note(
 const END: &str = "WITH ended AS (
         DELETE FROM passes WHERE carry = $1 AND key = $2 RETURNING waits
     )
-    UPDATE spaces SET keep_until = greatest(keep_until, $4)
+    UPDATE spaces SET keep_until = greatest(keep_until, $4), pass_key = $2
     WHERE id = $3 AND EXISTS (SELECT FROM ended WHERE NOT waits)";
 
 async fn end(
@@ -269,13 +278,11 @@ async fn end(
 /// A pass that is there already keeps its place, and what is held for it stays. So does what is held
 /// since a restore: there was room for it before.
 const ASK: &str = "INSERT INTO passes AS p
-        (carry, key, space, waits, has_first_key, is_key_known, read_key, constitution)
+        (carry, key, space, waits, read_key, constitution)
     VALUES ($1, $2, $3,
         $4 AND NOT EXISTS (SELECT FROM spaces WHERE id = $3 AND is_unexplained),
-        $5, $5 OR $6 IS NULL, $6, $7)
-    ON CONFLICT (carry, key) DO UPDATE SET
-        waits = p.waits AND excluded.waits, has_first_key = excluded.has_first_key,
-        is_key_known = p.is_key_known OR excluded.is_key_known, read_key = excluded.read_key";
+        $5, $6)
+    ON CONFLICT (carry, key) DO UPDATE SET waits = p.waits AND excluded.waits";
 
 /// Notes what the pass at a key asks for.
 pub(super) async fn ask(
@@ -289,7 +296,6 @@ pub(super) async fn ask(
         .bind(key)
         .bind(asked.space.space.digest().as_slice())
         .bind(asked.waits)
-        .bind(asked.has_first_key)
         .bind(asked.space.read_key.map(|key| key.to_string()))
         .bind(asked.space.constitution.as_slice())
         .execute(connection)

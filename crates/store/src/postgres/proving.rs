@@ -99,9 +99,9 @@ pub(super) async fn set_aside(
     sqlx::query(
         "WITH anew AS (
              INSERT INTO spaces (id, shard, carried, by_operator, is_unexplained, is_carry_space, takes,
-                 keep_until, read_key, is_read_key_said, revision, to_restore)
+                 keep_until, read_key, pass_key, revision, to_restore)
              SELECT $2, shard, true, by_operator, is_unexplained, is_carry_space, takes,
-                 keep_until, read_key, is_read_key_said, revision, extract(epoch FROM now())::bigint
+                 keep_until, read_key, pass_key, revision, extract(epoch FROM now())::bigint
              FROM spaces WHERE space = $1
              RETURNING space
          )

@@ -28,29 +28,28 @@ const VERSION: i32 = 2;
 
 /// One statement, so that all of it is of one moment.
 const OPEN: &str = "WITH here AS (
-        SELECT space, to_restore, is_carry_space, takes, bytes, is_read_key_said
+        SELECT space, to_restore, is_carry_space, takes, bytes
         FROM spaces WHERE id = $1 AND carried
     )
     SELECT 0, NULL::bytea, NULL::text, NULL::text, t.bytes, NULL::bytea, NULL::bytea,
-           here.to_restore, here.is_carry_space, here.takes, here.bytes,
-           here.is_read_key_said
+           here.to_restore, here.is_carry_space, here.takes, here.bytes
     FROM here JOIN constitutions t USING (space)
     UNION ALL
-    SELECT 1, NULL, c.name, NULL, c.sum, NULL, NULL, c.items, NULL, NULL, NULL, NULL
+    SELECT 1, NULL, c.name, NULL, c.sum, NULL, NULL, c.items, NULL, NULL, NULL
     FROM here JOIN collections c USING (space)
     UNION ALL
-    SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, NULL, NULL, NULL, NULL, NULL
+    SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, NULL, NULL, NULL, NULL
     FROM here CROSS JOIN unnest($2::text[]) AS asked (name)
     JOIN collections c ON c.space = here.space AND sha256(c.name::bytea) = sha256(asked.name::bytea)
     JOIN versions v ON v.space = c.space AND v.collection = c.collection
     LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
     UNION ALL
-    SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+    SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
     FROM here CROSS JOIN LATERAL (
         SELECT FROM files f WHERE f.space = here.space AND f.stage = 0 ORDER BY f.since LIMIT 1
     ) wanted
     UNION ALL
-    SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+    SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
     FROM here CROSS JOIN LATERAL (
         SELECT FROM withheld w WHERE w.space = here.space ORDER BY w.version LIMIT 1
     ) withheld";
@@ -71,7 +70,6 @@ pub(super) async fn open(
     let mut constitution = None;
     let mut is_lost = false;
     let mut terms = Terms::default();
-    let mut is_read_key_said = false;
     let mut wants_files = false;
     let mut sums = Vec::new();
     let mut access = Vec::new();
@@ -85,7 +83,6 @@ pub(super) async fn open(
                     row.try_get(9).map_err(failed)?,
                     count(row.try_get(10).map_err(failed)?)?,
                 );
-                is_read_key_said = row.try_get(11).map_err(failed)?;
             }
             COLLECTION => {
                 let items = row.try_get(7).map_err(failed)?;
@@ -112,7 +109,6 @@ pub(super) async fn open(
         sums,
         access,
         terms,
-        is_read_key_said,
     }))
 }
 

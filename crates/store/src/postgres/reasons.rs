@@ -4,12 +4,11 @@ use async_trait::async_trait;
 use hosting::room::Fullness;
 use hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
-use minca_record::did::Did;
 
 use super::{PostgresStore, giving_up, narrowing, passes, room, subscriptions, suspending};
 use crate::{
-    AskedSpace, ChangedPass, HeldAs, Lease, Reasons, RoomTaken, Shard, StoreError, Suspended,
-    WhyHeld,
+    AskedSpace, ChangedPass, HeldAs, Lease, NewSpace, Reasons, RoomTaken, Shard, StoreError,
+    Suspended, WhyHeld,
 };
 
 #[async_trait]
@@ -20,6 +19,15 @@ impl Reasons for PostgresStore {
         limit: usize,
     ) -> Result<Vec<ChangedPass>, StoreError> {
         self.within(passes::changed(&self.pool, shard, limit)).await
+    }
+
+    async fn changed_passes_of(
+        &self,
+        carry_space: &ContentId,
+        limit: usize,
+    ) -> Result<Vec<ChangedPass>, StoreError> {
+        self.within(passes::changed_of(&self.pool, carry_space, limit))
+            .await
     }
 
     async fn write_pass(
@@ -80,9 +88,27 @@ impl Reasons for PostgresStore {
         .await
     }
 
-    async fn current_read_key(&self, space: &ContentId) -> Result<Option<Did>, StoreError> {
-        self.within(giving_up::current_read_key(&self.pool, space))
+    async fn track_full(
+        &self,
+        carry_space: &ContentId,
+        is_full: bool,
+        now: u64,
+    ) -> Result<Option<u64>, StoreError> {
+        self.within(room::track_full(&self.pool, carry_space, is_full, now))
             .await
+    }
+
+    async fn space_by_pass_key(
+        &self,
+        carry_space: &ContentId,
+        key: &str,
+    ) -> Result<Option<NewSpace>, StoreError> {
+        self.within(passes::space_by_key(&self.pool, carry_space, key))
+            .await
+    }
+
+    async fn has_unexplained(&self) -> Result<bool, StoreError> {
+        self.within(giving_up::has_unexplained(&self.pool)).await
     }
 
     async fn held_as(&self, spaces: &[ContentId]) -> Result<Vec<Option<HeldAs>>, StoreError> {

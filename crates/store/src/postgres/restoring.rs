@@ -1,5 +1,6 @@
 //! Spaces that are known from the bucket and are yet to be read back from it.
 
+use hosting::pass::pass_key;
 use minca_record::content_id::ContentId;
 
 use super::error::failed;
@@ -14,12 +15,12 @@ use crate::{Lease, LostSpace, Shard, StoreError};
 /// Writes the rows of spaces that were never held here, and has those that are held be read
 /// back too, if asked to.
 const CARRY_LOST: &str = "WITH written AS (
-        INSERT INTO spaces AS s (id, shard, carried, by_operator, is_unexplained, is_read_key_said,
+        INSERT INTO spaces AS s (id, shard, carried, by_operator, is_unexplained, pass_key,
             read_key, revision, listed, to_restore)
-        SELECT id, $1, true, by_operator, NOT by_operator, NOT by_operator, read_key, revision,
+        SELECT id, $1, true, by_operator, NOT by_operator, pass_key, read_key, revision,
             revision, to_restore
-        FROM unnest($2::bytea[], $3::text[], $4::bigint[], $5::bigint[], $8::boolean[])
-            AS lost (id, read_key, revision, to_restore, by_operator)
+        FROM unnest($2::bytea[], $3::text[], $4::bigint[], $5::bigint[], $8::boolean[], $9::text[])
+            AS lost (id, read_key, revision, to_restore, by_operator, pass_key)
         ORDER BY id
         ON CONFLICT (id) DO UPDATE SET to_restore = excluded.to_restore
         WHERE $7 AND s.carried
@@ -67,6 +68,7 @@ pub(super) async fn carry_lost(
         )
         .bind(also_held)
         .bind(each().map(|lost| lost.by_operator).collect::<Vec<_>>())
+        .bind(ids.iter().map(pass_key).collect::<Vec<_>>())
         .fetch_one(&mut *transaction)
         .await
         .map_err(failed)?;

@@ -15,8 +15,7 @@ use crate::{RoomTaken, StoreError, reasons};
 
 /// The carry space's own row, which names no space, and its passes in the order they were first seen.
 const TAKEN: &str =
-    "SELECT 0 AS pass, NULL::bytea, bytes + file_bytes, NULL::boolean, NULL::boolean,
-        NULL::boolean, NULL::boolean
+    "SELECT 0 AS pass, NULL::bytea, bytes + file_bytes, NULL::boolean, NULL::boolean
     FROM spaces WHERE id = $1
     UNION ALL
     SELECT p.pass, p.space, coalesce(s.bytes + s.file_bytes, 0), NOT p.waits,
@@ -24,25 +23,13 @@ const TAKEN: &str =
             OR (
                 SELECT true FROM passes o JOIN carry_spaces c ON c.carry = o.carry
                 WHERE o.space = p.space AND NOT o.waits AND o.carry <> $1 AND NOT c.is_suspended
-                    AND (o.is_key_known OR (s.versions > 0 AND s.read_key = o.read_key))
-                LIMIT 1
-            ) IS NOT NULL
-            OR (
-                SELECT true FROM carry_spaces WHERE carry = p.space AND NOT is_suspended
-            ) IS NOT NULL,
-        coalesce(s.by_operator, false)
-            OR (
-                SELECT true FROM passes o JOIN carry_spaces c ON c.carry = o.carry
-                WHERE o.space = p.space AND NOT o.waits AND o.carry <> $1 AND NOT c.is_suspended
-                    AND (o.is_key_known OR (s.versions > 0 AND s.read_key = o.read_key))
                     AND c.fullness < 2
                 LIMIT 1
             ) IS NOT NULL
             OR (
                 SELECT true FROM carry_spaces
                 WHERE carry = p.space AND NOT is_suspended AND fullness < 2
-            ) IS NOT NULL,
-        p.is_key_known OR coalesce(s.versions > 0 AND s.read_key = p.read_key, false)
+            ) IS NOT NULL
     FROM passes p LEFT JOIN spaces s ON s.id = p.space
     WHERE p.carry = $1
     ORDER BY pass";
@@ -66,29 +53,64 @@ pub(super) async fn taken(pool: &Pool, carry: &ContentId) -> Result<RoomTaken, S
             space: id(space)?,
             bytes,
             is_carried: row.try_get(3).map_err(failed)?,
-            is_served_for_others: row.try_get(4).map_err(failed)?,
-            have_others_room: row.try_get(5).map_err(failed)?,
-            is_read_key_known: row.try_get(6).map_err(failed)?,
+            have_others_room: row.try_get(4).map_err(failed)?,
         });
     }
     Ok(taken)
 }
 
-/// As [`Asking`](reasons::Asking) has it.
-const ASKING: &str = "SELECT p.carry,
-        p.is_key_known OR coalesce(s.versions > 0 AND s.read_key = p.read_key, false), c.fullness
+const WITH_ROOM: &str = "SELECT p.carry
     FROM spaces s JOIN passes p ON p.space = s.id JOIN carry_spaces c USING (carry)
-    WHERE s.id = $1 AND NOT s.by_operator AND NOT p.waits AND NOT c.is_suspended";
+    WHERE s.id = $1 AND NOT s.by_operator AND NOT p.waits AND NOT c.is_suspended AND c.fullness = 0
+    LIMIT $2";
 
 pub(super) async fn with_room(
     pool: &Pool,
     space: &ContentId,
 ) -> Result<Vec<ContentId>, StoreError> {
     let mut connection = pool.get().await?;
-    let asking = sqlx::query_as(ASKING).bind(space.digest().as_slice());
-    let asking = asking.fetch_all(&mut *connection).await.map_err(failed)?;
+    let found: Vec<Vec<u8>> = sqlx::query_scalar(WITH_ROOM)
+        .bind(space.digest().as_slice())
+        .bind(reasons::WITH_ROOM)
+        .fetch_all(&mut *connection)
+        .await
+        .map_err(failed)?;
     connection.done();
-    reasons::with_room(asking)
+    found.iter().map(|carry| id(carry)).collect()
+}
+
+const FULL_SINCE: &str = "SELECT full_since FROM carry_spaces WHERE carry = $1";
+
+const SET_FULL_SINCE: &str = "UPDATE carry_spaces
+    SET full_since = CASE WHEN $2 THEN coalesce(full_since, $3) END
+    WHERE carry = $1 RETURNING full_since";
+
+pub(super) async fn track_full(
+    pool: &Pool,
+    carry: &ContentId,
+    is_full: bool,
+    now: u64,
+) -> Result<Option<u64>, StoreError> {
+    let mut connection = pool.get().await?;
+    let carry = carry.digest().as_slice();
+    let read = sqlx::query_scalar(FULL_SINCE).bind(carry);
+    let mut since: Option<Option<i64>> = read
+        .fetch_optional(&mut *connection)
+        .await
+        .map_err(failed)?;
+    if since.is_some_and(|since| since.is_some() != is_full) {
+        let written = sqlx::query_scalar(SET_FULL_SINCE)
+            .bind(carry)
+            .bind(is_full)
+            .bind(to_integer(now));
+        since = written
+            .fetch_all(&mut *connection)
+            .await
+            .map_err(failed)?
+            .pop();
+    }
+    connection.done();
+    since.flatten().map(count).transpose()
 }
 
 /// A page of all carry spaces.

@@ -23,9 +23,7 @@ const CARRY: &str = "WITH written AS (
         ON CONFLICT (id) DO UPDATE SET
             carried = true, by_operator = true, revision = s.revision + 1,
             read_key = CASE WHEN s.carried AND NOT s.by_operator AND s.versions > 0
-                THEN s.read_key ELSE excluded.read_key END,
-            is_read_key_said = s.is_read_key_said
-                AND s.carried AND NOT s.by_operator AND s.versions > 0
+                THEN s.read_key ELSE excluded.read_key END
         WHERE s.deleting_since IS NULL
             AND (NOT s.by_operator OR s.read_key IS DISTINCT FROM excluded.read_key)
         RETURNING s.space
@@ -163,14 +161,12 @@ pub(super) async fn carried(
 
 pub(super) async fn door(pool: &Pool, space: &ContentId) -> Result<Option<Door>, StoreError> {
     let mut connection = pool.get().await?;
-    let found: Option<(Option<String>, bool)> = sqlx::query_as(
-        "SELECT read_key, is_read_key_said AND versions > 0 AND to_restore IS NULL FROM spaces
-         WHERE id = $1 AND carried",
-    )
-    .bind(space.digest().as_slice())
-    .fetch_optional(&mut *connection)
-    .await
-    .map_err(failed)?;
+    let found: Option<Option<String>> =
+        sqlx::query_scalar("SELECT read_key FROM spaces WHERE id = $1 AND carried")
+            .bind(space.digest().as_slice())
+            .fetch_optional(&mut *connection)
+            .await
+            .map_err(failed)?;
     connection.done();
     door_of(found)
 }

@@ -11,13 +11,10 @@ use crate::codec::{id, to_integer};
 use crate::subscriptions::{OWN_PASS, asked_by_itself};
 use crate::{NewSpace, StoreError};
 
-/// One that is there changes only with its key: what couldn't be opened before may be now. Whose it
-/// is never changes.
 const ATTACH: &str =
     "INSERT INTO carry_spaces (carry, account, is_suspended, read_key, constitution)
     VALUES (?1, ?2, EXISTS (SELECT 1 FROM suspended WHERE kind = 0 AND name = ?2), ?3, ?4)
-    ON CONFLICT (carry) DO UPDATE SET read_key = excluded.read_key
-    WHERE read_key IS NOT excluded.read_key";
+    ON CONFLICT (carry) DO NOTHING";
 
 /// Holds what a subscription asks for by itself, if it isn't held for it already. What `is_lost` is
 /// known from the bucket, and to be read back from there if it was never held here.
@@ -75,7 +72,7 @@ async fn attach_carry_space(
     space: &NewSpace,
     is_lost: bool,
 ) -> Result<(), StoreError> {
-    let written = sqlx::query(ATTACH)
+    sqlx::query(ATTACH)
         .bind(carry.space.digest().as_slice())
         .bind(carry.account.to_string())
         .bind(space.read_key.map(|key| key.to_string()))
@@ -83,19 +80,22 @@ async fn attach_carry_space(
         .execute(&mut *connection)
         .await
         .map_err(failed)?;
-    if written.rows_affected() == 0 {
-        return Ok(());
-    }
     if is_lost {
         make(connection, &[carry.space], true).await?;
     }
     settle(connection, &[carry.space]).await?;
+    // A new invite may open passes that the previous one did not.
     passes::note_all(connection, &carry.space).await
 }
 
 /// Has what a carry space asked for be kept for so long.
 pub(super) const KEEP_UNTIL: &str =
-    "UPDATE spaces SET keep_until = max(coalesce(keep_until, 0), ?2)
+    "UPDATE spaces SET keep_until = max(coalesce(keep_until, 0), ?2),
+        pass_key = coalesce(
+            (SELECT nullif(key, ?3) FROM passes INDEXED BY passes_by_space
+             WHERE space = spaces.id AND carry = ?1),
+            pass_key
+        )
     WHERE id IN (
         SELECT carry FROM carry_spaces WHERE carry = ?1
         UNION ALL
@@ -122,6 +122,7 @@ pub(super) async fn detach(
     sqlx::query(KEEP_UNTIL)
         .bind(carry_id)
         .bind(to_integer(delete_at))
+        .bind(OWN_PASS)
         .execute(&mut *connection)
         .await
         .map_err(failed)?;

@@ -1,7 +1,6 @@
 //! How and why spaces are held, and those that nobody asks for any more.
 
 use minca_record::content_id::ContentId;
-use minca_record::did::Did;
 use sqlx::SqlitePool;
 
 use super::SHARD;
@@ -9,7 +8,7 @@ use super::arrays::ids_json;
 use super::error::failed;
 use super::holding::settle;
 use super::lease::{begin, begin_for_space};
-use crate::codec::{did, id, to_integer, to_limit};
+use crate::codec::{id, to_integer, to_limit};
 use crate::reasons::{self, HeldRow, WhyRow, why_held};
 use crate::{HeldAs, Lease, Shard, StoreError, WhyHeld};
 
@@ -30,20 +29,9 @@ pub(super) async fn held_as(
     reasons::held_as(spaces, rows)
 }
 
-/// Of a space of which nothing is stored, the row's key is only what those who ask for it say.
-pub(super) const CURRENT_READ_KEY: &str =
-    "SELECT read_key FROM spaces WHERE id = ?1 AND versions > 0";
-
-pub(super) async fn current_read_key(
-    readers: &SqlitePool,
-    space: &ContentId,
-) -> Result<Option<Did>, StoreError> {
-    let found: Option<Option<String>> = sqlx::query_scalar(CURRENT_READ_KEY)
-        .bind(space.digest().as_slice())
-        .fetch_optional(readers)
-        .await
-        .map_err(failed)?;
-    found.flatten().as_deref().map(did).transpose()
+pub(super) async fn has_unexplained(readers: &SqlitePool) -> Result<bool, StoreError> {
+    let any = sqlx::query_scalar("SELECT EXISTS (SELECT 1 FROM spaces WHERE is_unexplained = 1)");
+    any.fetch_one(readers).await.map_err(failed)
 }
 
 /// What the host knows of the space, and who asks for it, as [`WhyRow`] has it.

@@ -3,7 +3,6 @@
 use engine::rows::Batch;
 use hosting::names::PASSES;
 use minca_record::content_id::ContentId;
-use minca_record::did::Did;
 use minca_record::required::ACCESS_COLLECTIONS;
 use sqlx::{SqliteConnection, SqlitePool};
 
@@ -13,7 +12,8 @@ use super::error::failed;
 use super::holding::settle;
 use super::lease::begin_fenced;
 use crate::codec::{id, to_integer, to_limit};
-use crate::{AskedSpace, ChangedPass, Lease, StoreError};
+use crate::reasons::{changed_pass, new_space};
+use crate::{AskedSpace, ChangedPass, Lease, NewSpace, StoreError};
 
 /// Notes the current versions of records that a commit touched: by their keys, or by a body that
 /// came. One that was a pass and is none any more counts too.
@@ -98,14 +98,45 @@ pub(super) async fn changed(
         .fetch_all(readers)
         .await
         .map_err(failed)?;
-    let rows = rows.into_iter().map(|(carry, key, version)| {
-        Ok(ChangedPass {
-            carry_space: id(&carry)?,
-            key,
-            version: id(&version)?,
-        })
-    });
-    rows.collect()
+    rows.into_iter().map(changed_pass).collect()
+}
+
+pub(super) const CHANGED_OF: &str = "SELECT carry, key, version FROM changed_passes
+    WHERE carry = ?1 AND (SELECT carried FROM spaces WHERE id = ?1) ORDER BY change LIMIT ?2";
+
+pub(super) async fn changed_of(
+    readers: &SqlitePool,
+    carry: &ContentId,
+    limit: usize,
+) -> Result<Vec<ChangedPass>, StoreError> {
+    let rows = sqlx::query_as(CHANGED_OF)
+        .bind(carry.digest().as_slice())
+        .bind(to_limit(limit))
+        .fetch_all(readers)
+        .await
+        .map_err(failed)?;
+    rows.into_iter().map(changed_pass).collect()
+}
+
+pub(super) const SPACE_BY_KEY: &str =
+    "SELECT space, constitution FROM passes WHERE carry = ?1 AND key = ?2
+    UNION ALL
+    SELECT id, constitution FROM spaces
+    WHERE pass_key = ?2 AND deleting_since IS NULL AND aside_of IS NULL
+    LIMIT 1";
+
+pub(super) async fn space_by_key(
+    readers: &SqlitePool,
+    carry: &ContentId,
+    key: &str,
+) -> Result<Option<NewSpace>, StoreError> {
+    let row = sqlx::query_as(SPACE_BY_KEY)
+        .bind(carry.digest().as_slice())
+        .bind(key)
+        .fetch_optional(readers)
+        .await
+        .map_err(failed)?;
+    row.map(new_space).transpose()
 }
 
 pub(super) async fn write(
@@ -189,10 +220,12 @@ async fn end_other(
     };
     if !waits {
         sqlx::query(
-            "UPDATE spaces SET keep_until = max(coalesce(keep_until, 0), ?2) WHERE id = ?1",
+            "UPDATE spaces SET keep_until = max(coalesce(keep_until, 0), ?2), pass_key = ?3
+             WHERE id = ?1",
         )
         .bind(space.as_slice())
         .bind(to_integer(delete_at))
+        .bind(changed.key.as_str())
         .execute(connection)
         .await
         .map_err(failed)?;
@@ -203,13 +236,11 @@ async fn end_other(
 /// A pass that is there already keeps its place, and what is held for it stays. So does what is held
 /// since a restore: there was room for it before.
 const ASK: &str = "INSERT INTO passes
-        (carry, key, space, waits, has_first_key, is_key_known, read_key, constitution)
+        (carry, key, space, waits, read_key, constitution)
     VALUES (?1, ?2, ?3,
         ?4 AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = ?3 AND is_unexplained = 1),
-        ?5, ?5 OR ?6 IS NULL, ?6, ?7)
-    ON CONFLICT (carry, key) DO UPDATE SET
-        waits = waits AND excluded.waits, has_first_key = excluded.has_first_key,
-        is_key_known = is_key_known OR excluded.is_key_known, read_key = excluded.read_key";
+        ?5, ?6)
+    ON CONFLICT (carry, key) DO UPDATE SET waits = waits AND excluded.waits";
 
 /// Notes what the pass at a key asks for.
 pub(super) async fn ask(
@@ -223,32 +254,8 @@ pub(super) async fn ask(
         .bind(key)
         .bind(asked.space.space.digest().as_slice())
         .bind(asked.waits)
-        .bind(asked.has_first_key)
         .bind(asked.space.read_key.map(|key| key.to_string()))
         .bind(asked.space.constitution.as_slice())
-        .execute(connection)
-        .await
-        .map_err(failed)?;
-    Ok(())
-}
-
-/// Notes of passes for a space whose read key changes that its history names theirs: those with the
-/// key it had, unless that was made up (?3), and those with the one it has from now on.
-pub(super) const KNOW_KEYS: &str = "UPDATE passes SET is_key_known = 1
-    WHERE space = ?1 AND is_key_known = 0
-        AND read_key IN (?2, (SELECT read_key FROM spaces WHERE id = ?1 AND NOT ?3))";
-
-/// See [`KNOW_KEYS`]. Before the space has the new key.
-pub(super) async fn know_keys(
-    connection: &mut SqliteConnection,
-    space: &ContentId,
-    read_key: &Did,
-    was_made_up: bool,
-) -> Result<(), StoreError> {
-    sqlx::query(KNOW_KEYS)
-        .bind(space.digest().as_slice())
-        .bind(read_key.to_string())
-        .bind(was_made_up)
         .execute(connection)
         .await
         .map_err(failed)?;

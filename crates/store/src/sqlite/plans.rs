@@ -107,7 +107,6 @@ async fn nothing_is_read_that_was_not_named() {
         requests::FORGET,
         attaching::KEEP_UNTIL,
         giving_up::HELD_AS,
-        giving_up::CURRENT_READ_KEY,
         giving_up::WHY_HELD,
         giving_up::GIVEN_UP,
         narrowing::TO_NARROW,
@@ -125,9 +124,10 @@ async fn nothing_is_read_that_was_not_named() {
         passes::NOTE,
         passes::NOTE_ALL,
         passes::CHANGED,
-        passes::KNOW_KEYS,
+        passes::CHANGED_OF,
+        passes::SPACE_BY_KEY,
         room::TAKEN,
-        room::ASKING,
+        room::WITH_ROOM,
         room::ALL,
         room::TO_MEASURE,
         room::WRITE_FULLNESS,
@@ -166,7 +166,7 @@ async fn nothing_is_read_that_was_not_named() {
             heads::END
         ),
         &format!(
-            "{}VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8){}",
+            "{}VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7){}",
             holding::HOLD_START,
             holding::HOLD_END
         ),

@@ -98,9 +98,9 @@ pub(super) async fn set_aside(
     sqlx::query(
         "INSERT INTO spaces
              (id, shard, carried, by_operator, is_unexplained, is_carry_space, takes, keep_until,
-              constitution, read_key, is_read_key_said, revision, to_restore, proven)
+              constitution, read_key, pass_key, revision, to_restore, proven)
          SELECT ?2, shard, 1, by_operator, is_unexplained, is_carry_space, takes, keep_until,
-             constitution, read_key, is_read_key_said, revision, unixepoch(), unixepoch()
+             constitution, read_key, pass_key, revision, unixepoch(), unixepoch()
          FROM spaces WHERE space = ?1",
     )
     .bind(number)

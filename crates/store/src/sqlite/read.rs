@@ -29,18 +29,18 @@ const VERSION: i64 = 2;
 
 /// One statement, so that all of it is of one moment.
 pub(super) const OPEN: &str =
-    "WITH here (space, constitution, to_restore, is_carry_space, takes, bytes, is_read_key_said) AS (
-        SELECT space, constitution, to_restore, is_carry_space, takes, bytes, is_read_key_said
+    "WITH here (space, constitution, to_restore, is_carry_space, takes, bytes) AS (
+        SELECT space, constitution, to_restore, is_carry_space, takes, bytes
         FROM spaces WHERE id = ?1 AND carried = 1
     )
     SELECT 0, NULL, NULL, NULL, here.constitution, NULL, NULL, here.to_restore,
-        here.is_carry_space, here.takes, here.bytes, here.is_read_key_said
+        here.is_carry_space, here.takes, here.bytes
     FROM here
     UNION ALL
-    SELECT 1, NULL, c.name, NULL, c.sum, NULL, NULL, c.items, NULL, NULL, NULL, NULL
+    SELECT 1, NULL, c.name, NULL, c.sum, NULL, NULL, c.items, NULL, NULL, NULL
     FROM here CROSS JOIN collections c ON c.space = here.space
     UNION ALL
-    SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, NULL, NULL, NULL, NULL, NULL
+    SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, NULL, NULL, NULL, NULL
     FROM here
     CROSS JOIN json_each(?2) AS access
     CROSS JOIN collections c ON c.space = here.space AND c.name = access.value
@@ -48,7 +48,7 @@ pub(super) const OPEN: &str =
         ON v.space = c.space AND v.collection = c.collection
     LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
     UNION ALL
-    SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+    SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
     FROM here WHERE EXISTS (
         SELECT 1 FROM files f INDEXED BY files_to_fetch WHERE f.space = here.space AND f.stage = 0
     ) OR EXISTS (SELECT 1 FROM withheld w WHERE w.space = here.space)";
@@ -67,7 +67,6 @@ pub(super) async fn open(
     let mut constitution = None;
     let mut is_lost = false;
     let mut terms = Terms::default();
-    let mut is_read_key_said = false;
     let mut wants_files = false;
     let mut sums = Vec::new();
     let mut access = Vec::new();
@@ -81,7 +80,6 @@ pub(super) async fn open(
                     row.try_get(9).map_err(failed)?,
                     count(row.try_get(10).map_err(failed)?)?,
                 );
-                is_read_key_said = row.try_get(11).map_err(failed)?;
             }
             COLLECTION => {
                 let items = row.try_get(7).map_err(failed)?;
@@ -105,7 +103,6 @@ pub(super) async fn open(
         sums,
         access,
         terms,
-        is_read_key_said,
     }))
 }
 

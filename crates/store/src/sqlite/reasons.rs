@@ -4,14 +4,13 @@ use async_trait::async_trait;
 use hosting::room::Fullness;
 use hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
-use minca_record::did::Did;
 
 use super::error::failed;
 use super::{SHARD, SqliteStore, giving_up, narrowing, passes, room, subscriptions, suspending};
 use crate::subscriptions::Columns;
 use crate::{
-    AskedSpace, ChangedPass, HeldAs, Lease, Reasons, RoomTaken, Shard, StoreError, Suspended,
-    WhyHeld,
+    AskedSpace, ChangedPass, HeldAs, Lease, NewSpace, Reasons, RoomTaken, Shard, StoreError,
+    Suspended, WhyHeld,
 };
 
 #[async_trait]
@@ -25,6 +24,14 @@ impl Reasons for SqliteStore {
             return Ok(Vec::new());
         }
         passes::changed(&self.readers, limit).await
+    }
+
+    async fn changed_passes_of(
+        &self,
+        carry_space: &ContentId,
+        limit: usize,
+    ) -> Result<Vec<ChangedPass>, StoreError> {
+        passes::changed_of(&self.readers, carry_space, limit).await
     }
 
     async fn write_pass(
@@ -72,8 +79,25 @@ impl Reasons for SqliteStore {
         room::write(&self.writer, carry_space, waiting, frozen, fullness).await
     }
 
-    async fn current_read_key(&self, space: &ContentId) -> Result<Option<Did>, StoreError> {
-        giving_up::current_read_key(&self.readers, space).await
+    async fn track_full(
+        &self,
+        carry_space: &ContentId,
+        is_full: bool,
+        now: u64,
+    ) -> Result<Option<u64>, StoreError> {
+        room::track_full(&self.readers, &self.writer, carry_space, is_full, now).await
+    }
+
+    async fn space_by_pass_key(
+        &self,
+        carry_space: &ContentId,
+        key: &str,
+    ) -> Result<Option<NewSpace>, StoreError> {
+        passes::space_by_key(&self.readers, carry_space, key).await
+    }
+
+    async fn has_unexplained(&self) -> Result<bool, StoreError> {
+        giving_up::has_unexplained(&self.readers).await
     }
 
     async fn held_as(&self, spaces: &[ContentId]) -> Result<Vec<Option<HeldAs>>, StoreError> {

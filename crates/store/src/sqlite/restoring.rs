@@ -1,5 +1,6 @@
 //! Spaces that are known from the bucket and are yet to be read back from it.
 
+use hosting::pass::pass_key;
 use minca_record::content_id::ContentId;
 use sqlx::SqlitePool;
 
@@ -22,9 +23,9 @@ pub(super) async fn carry_lost(
     for lost in spaces {
         let row = sqlx::query(
             "INSERT INTO spaces
-                 (id, shard, carried, by_operator, is_unexplained, is_read_key_said, constitution,
+                 (id, shard, carried, by_operator, is_unexplained, pass_key, constitution,
                   read_key, revision, listed, to_restore, proven)
-             VALUES (?1, ?2, 1, ?8, NOT ?8, NOT ?8, ?3, ?4, ?5, ?5, ?6, unixepoch())
+             VALUES (?1, ?2, 1, ?8, NOT ?8, ?9, ?3, ?4, ?5, ?5, ?6, unixepoch())
              ON CONFLICT (id) DO UPDATE SET to_restore = excluded.to_restore
              WHERE ?7 AND carried = 1",
         )
@@ -36,6 +37,7 @@ pub(super) async fn carry_lost(
         .bind(to_integer(lost.written))
         .bind(also_held)
         .bind(lost.by_operator)
+        .bind(pass_key(&lost.space.space))
         .execute(&mut *transaction)
         .await
         .map_err(failed)?;

@@ -13,7 +13,7 @@ use crate::holding::by_number;
 use crate::{RoomTaken, StoreError, reasons};
 
 /// The carry space's own row first, which names no space; then its passes.
-pub(super) const TAKEN: &str = "SELECT 0, NULL, bytes + file_bytes, NULL, NULL, NULL, NULL
+pub(super) const TAKEN: &str = "SELECT 0, NULL, bytes + file_bytes, NULL, NULL
     FROM spaces WHERE id = ?1
     UNION ALL
     SELECT p.pass, p.space, coalesce(s.bytes + s.file_bytes, 0), p.waits = 0,
@@ -21,23 +21,12 @@ pub(super) const TAKEN: &str = "SELECT 0, NULL, bytes + file_bytes, NULL, NULL, 
             OR EXISTS (
                 SELECT 1 FROM passes o CROSS JOIN carry_spaces c ON c.carry = o.carry
                 WHERE o.space = p.space AND o.waits = 0 AND o.carry <> ?1 AND c.is_suspended = 0
-                    AND (o.is_key_known OR (s.versions > 0 AND s.read_key = o.read_key))
-            )
-            OR EXISTS (
-                SELECT 1 FROM carry_spaces WHERE carry = p.space AND is_suspended = 0
-            ),
-        coalesce(s.by_operator, 0)
-            OR EXISTS (
-                SELECT 1 FROM passes o CROSS JOIN carry_spaces c ON c.carry = o.carry
-                WHERE o.space = p.space AND o.waits = 0 AND o.carry <> ?1 AND c.is_suspended = 0
-                    AND (o.is_key_known OR (s.versions > 0 AND s.read_key = o.read_key))
                     AND c.fullness < 2
             )
             OR EXISTS (
                 SELECT 1 FROM carry_spaces
                 WHERE carry = p.space AND is_suspended = 0 AND fullness < 2
-            ),
-        p.is_key_known OR coalesce(s.versions > 0 AND s.read_key = p.read_key, 0)
+            )
     FROM passes p LEFT JOIN spaces s ON s.id = p.space
     WHERE p.carry = ?1";
 
@@ -62,9 +51,7 @@ pub(super) async fn taken(
             space: id(space)?,
             bytes,
             is_carried: row.try_get(3).map_err(failed)?,
-            is_served_for_others: row.try_get(4).map_err(failed)?,
-            have_others_room: row.try_get(5).map_err(failed)?,
-            is_read_key_known: row.try_get(6).map_err(failed)?,
+            have_others_room: row.try_get(4).map_err(failed)?,
         };
         passed.push((row.try_get(0).map_err(failed)?, space));
     }
@@ -74,19 +61,48 @@ pub(super) async fn taken(
     Ok(taken)
 }
 
-/// As [`Asking`](reasons::Asking) has it.
-pub(super) const ASKING: &str = "SELECT p.carry,
-        p.is_key_known OR coalesce(s.versions > 0 AND s.read_key = p.read_key, 0), c.fullness
+pub(super) const WITH_ROOM: &str = "SELECT p.carry
     FROM spaces s CROSS JOIN passes p ON p.space = s.id AND p.waits = 0
     CROSS JOIN carry_spaces c ON c.carry = p.carry AND c.is_suspended = 0
-    WHERE s.id = ?1 AND s.by_operator = 0";
+    WHERE s.id = ?1 AND s.by_operator = 0 AND c.fullness = 0 LIMIT ?2";
 
 pub(super) async fn with_room(
     readers: &SqlitePool,
     space: &ContentId,
 ) -> Result<Vec<ContentId>, StoreError> {
-    let asking = sqlx::query_as(ASKING).bind(space.digest().as_slice());
-    reasons::with_room(asking.fetch_all(readers).await.map_err(failed)?)
+    let found: Vec<Vec<u8>> = sqlx::query_scalar(WITH_ROOM)
+        .bind(space.digest().as_slice())
+        .bind(reasons::WITH_ROOM)
+        .fetch_all(readers)
+        .await
+        .map_err(failed)?;
+    found.iter().map(|carry| id(carry)).collect()
+}
+
+const FULL_SINCE: &str = "SELECT full_since FROM carry_spaces WHERE carry = ?1";
+
+const SET_FULL_SINCE: &str = "UPDATE carry_spaces
+    SET full_since = CASE WHEN ?2 THEN coalesce(full_since, ?3) END
+    WHERE carry = ?1 RETURNING full_since";
+
+pub(super) async fn track_full(
+    readers: &SqlitePool,
+    writer: &SqlitePool,
+    carry: &ContentId,
+    is_full: bool,
+    now: u64,
+) -> Result<Option<u64>, StoreError> {
+    let carry = carry.digest().as_slice();
+    let read = sqlx::query_scalar(FULL_SINCE).bind(carry);
+    let mut since: Option<Option<i64>> = read.fetch_optional(readers).await.map_err(failed)?;
+    if since.is_some_and(|since| since.is_some() != is_full) {
+        let written = sqlx::query_scalar(SET_FULL_SINCE)
+            .bind(carry)
+            .bind(is_full)
+            .bind(to_integer(now));
+        since = written.fetch_all(writer).await.map_err(failed)?.pop();
+    }
+    since.flatten().map(count).transpose()
 }
 
 /// A page of all carry spaces.

@@ -21,8 +21,7 @@ const CARRY: &str = "INSERT INTO spaces
     ON CONFLICT (id) DO UPDATE SET
         carried = 1, by_operator = 1, revision = revision + 1,
         read_key = CASE WHEN carried = 1 AND by_operator = 0 AND versions > 0
-            THEN read_key ELSE excluded.read_key END,
-        is_read_key_said = is_read_key_said AND carried = 1 AND by_operator = 0 AND versions > 0
+            THEN read_key ELSE excluded.read_key END
     WHERE deleting_since IS NULL
         AND (by_operator = 0 OR read_key IS NOT excluded.read_key)";
 
@@ -132,14 +131,12 @@ pub(super) async fn door(
     readers: &SqlitePool,
     space: &ContentId,
 ) -> Result<Option<Door>, StoreError> {
-    let found: Option<(Option<String>, bool)> = sqlx::query_as(
-        "SELECT read_key, is_read_key_said AND versions > 0 AND to_restore IS NULL FROM spaces
-         WHERE id = ?1 AND carried = 1",
-    )
-    .bind(space.digest().as_slice())
-    .fetch_optional(readers)
-    .await
-    .map_err(failed)?;
+    let found: Option<Option<String>> =
+        sqlx::query_scalar("SELECT read_key FROM spaces WHERE id = ?1 AND carried = 1")
+            .bind(space.digest().as_slice())
+            .fetch_optional(readers)
+            .await
+            .map_err(failed)?;
     door_of(found)
 }
 

@@ -22,9 +22,9 @@ use hosting::policy::Policy;
 use hosting::sweep::Reading;
 use minca_record::content_id::ContentId;
 use minca_record::required::is_access_collection;
-use store::{HostingStore, Shard, StepKind, StoreError, room_left};
+use store::{HostingStore, Lease, Shard, StepKind, StoreError, room_left};
 use tokio::sync::{Notify, mpsc};
-use tokio::time::{Duration, Instant, sleep_until};
+use tokio::time::{Duration, Instant, sleep, sleep_until};
 
 use crate::outage::StoreLog;
 use crate::router::Order;
@@ -34,7 +34,7 @@ use crate::shared::Shared;
 pub(crate) use given_up::{begin_deleting_given_up, narrow, spaces_to_narrow};
 pub(crate) use letting_go::let_go_changed;
 pub(crate) use open_spaces::OpenSpaces;
-use passes::PassReader;
+use passes::{CarryLocks, PassReader, ShardScan};
 
 /// How often the store is asked whether other processes changed something.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -64,15 +64,18 @@ pub(crate) struct Carrying {
     told: Mutex<Told>,
     came: Notify,
     reading: Mutex<Reading>,
+    locks: CarryLocks,
 }
 
-/// What is to be looked at. However much is told, it takes no more room than there are shards.
+/// What is to be looked at. Bounded by the number of shards and open spaces.
 #[derive(Debug, Default)]
 struct Told {
     /// Shards whose carry spaces may have passes to be read.
     passes: BTreeSet<Shard>,
     /// Spaces open here may be held otherwise than they were.
     rows: bool,
+    /// The same, for these open spaces only.
+    spaces: BTreeSet<ContentId>,
 }
 
 impl Carrying {
@@ -83,6 +86,7 @@ impl Carrying {
             told: Mutex::default(),
             came: Notify::new(),
             reading: Mutex::default(),
+            locks: CarryLocks::new(),
         }
     }
 
@@ -91,7 +95,7 @@ impl Carrying {
         room_left(&*self.hosting.store, &self.hosting.policy, space).await
     }
 
-    pub(crate) fn policy(&self) -> &Policy {
+    fn policy(&self) -> &Policy {
         &self.hosting.policy
     }
 
@@ -108,6 +112,12 @@ impl Carrying {
     /// Has whoever is in a space let go that isn't held as it was.
     pub(crate) fn rows_changed(&self) {
         self.told().rows = true;
+        self.came.notify_one();
+    }
+
+    /// As [`Carrying::rows_changed`], for these open spaces only.
+    fn spaces_changed(&self, spaces: Vec<ContentId>) {
+        self.told().spaces.extend(spaces);
         self.came.notify_one();
     }
 
@@ -156,11 +166,48 @@ pub(crate) fn may_change_passes(batch: &Batch) -> bool {
     !batch.fill.is_empty() || batch.keep.iter().any(says_something)
 }
 
+/// Applies the changed passes of a carry space, so that the spaces they name are served.
+///
+/// # Errors
+/// The store's. The remaining passes stay pending.
+pub(crate) async fn apply_passes(
+    shared: &Arc<Shared>,
+    lease: Lease,
+    carry_space: ContentId,
+) -> Result<(), StoreError> {
+    let Some(carrying) = &shared.carrying else {
+        return Ok(());
+    };
+    let reader = PassReader::new(shared, carrying);
+    let carrying = Arc::clone(carrying);
+    // Spawned, so that no lock or transaction waits for the caller to be polled.
+    let applied = tokio::spawn(async move {
+        let applied = reader.apply_pending(&lease, carry_space).await;
+        // The caller may be gone before it retries.
+        applied.inspect_err(|_| carrying.passes_changed([lease.shard]))
+    });
+    let aborted = |_| StoreError::Unavailable("the task applying passes was aborted".to_owned());
+    applied.await.map_err(aborted)?
+}
+
+/// Retries [`apply_passes`] with backoff until it succeeds. Drop the future when the lease is lost.
+pub(crate) async fn apply_passes_with_retry(
+    shared: &Arc<Shared>,
+    lease: Lease,
+    carry_space: ContentId,
+) {
+    let mut backoff = RETRY_FIRST;
+    while apply_passes(shared, lease, carry_space).await.is_err() {
+        sleep(backoff).await;
+        backoff = (backoff * 2).min(RETRY_MOST);
+    }
+}
+
 /// Runs until nobody keeps the leases any more.
 pub(crate) async fn run(shared: Arc<Shared>, carrying: Arc<Carrying>, orders: mpsc::Sender<Order>) {
     let held = shared.held.clone();
     let task = Task {
-        passes: PassReader::new(Arc::clone(&shared), Arc::clone(&carrying), orders.clone()),
+        passes: ShardScan::new(PassReader::new(&shared, &carrying)),
         shared,
         carrying,
         orders,
@@ -181,7 +228,7 @@ struct Task {
     shared: Arc<Shared>,
     carrying: Arc<Carrying>,
     orders: mpsc::Sender<Order>,
-    passes: PassReader,
+    passes: ShardScan,
     /// What could not be done, when it is tried again at the latest, and how long that was put off.
     failed: Told,
     /// Shards of which some was read and there is more.
@@ -244,8 +291,11 @@ impl Task {
             told.rows |= failed.rows;
         }
         let mut has_failed = false;
-        if told.rows {
-            let open = self.shared.open_spaces.all();
+        if told.rows || !told.spaces.is_empty() {
+            let open = match told.rows {
+                true => self.shared.open_spaces.all(),
+                false => told.spaces.into_iter().collect(),
+            };
             let gone = let_go_changed(&self.shared, &self.carrying, &self.orders, &open).await;
             has_failed |= gone.is_err();
             self.failed.rows |= gone.is_err();

@@ -2,6 +2,10 @@
 //!
 //! A commit notes the passes it wrote; with an access change it notes all that the carry space has,
 //! since any may be withdrawn by it, or count again. A note stays until it was followed.
+//!
+//! A carry space applies its own notes when it opens and after each commit, before any peer learns of
+//! the commit ([`PassReader::apply_pending`]). The background task applies the rest: those left by a
+//! crash or added by an attach.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -12,31 +16,50 @@ use hosting::subscription::{Carry, Subscription};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use store::{AskedSpace, ChangedPass, Lease, NewSpace, Shard, StoreError};
-use tokio::sync::mpsc;
+use tokio::sync::Mutex;
 
 use super::Carrying;
 use super::detaching::detach_closed;
-use super::letting_go::let_go_changed;
 use super::reader::{OpenedCarrySpace, Readers, Says, readers};
 use super::room::Carried;
 use crate::flush::seconds_since_1970;
-use crate::router::Order;
 use crate::shared::Shared;
 
 /// Passes looked up at once, and bytes of their versions.
 const AT_ONCE: usize = 256;
 const BYTES_AT_ONCE: usize = 4 << 20;
 
-/// Carry spaces whose readers are kept, each of some hundred bytes.
-const READERS_KEPT: usize = 1_024;
+/// Lock stripes, and the carry spaces cached in each (a few hundred bytes per entry).
+const STRIPES: usize = 256;
+const READERS_PER_STRIPE: usize = 8;
 
-/// Reads passes, those of one carry space after those of another.
+/// Readers by carry space, with the invites they were made from: making one verifies signatures.
+type ReaderCache = HashMap<ContentId, (Vec<Carry>, Readers)>;
+
+/// Striped locks that serialize pass processing per carry space. Each guards its reader cache.
+pub(super) struct CarryLocks(Vec<Mutex<ReaderCache>>);
+
+impl CarryLocks {
+    pub(super) fn new() -> CarryLocks {
+        CarryLocks((0..STRIPES).map(|_| Mutex::default()).collect())
+    }
+
+    fn of(&self, carry_space: &ContentId) -> &Mutex<ReaderCache> {
+        let [.., last] = *carry_space.digest();
+        &self.0[usize::from(last) % STRIPES]
+    }
+}
+
+/// Reads changed passes and applies them to the store.
+#[derive(Clone)]
 pub(super) struct PassReader {
     shared: Arc<Shared>,
     carrying: Arc<Carrying>,
-    orders: mpsc::Sender<Order>,
-    /// By carry space, with how it was attached: several signatures are checked for each.
-    readers: HashMap<ContentId, (Vec<Carry>, Readers)>,
+}
+
+/// The background task's progress through the changed passes of its shards.
+pub(super) struct ShardScan {
+    reader: PassReader,
     /// Of shards that aren't read to the end.
     left: HashMap<Shard, Left>,
 }
@@ -62,17 +85,10 @@ struct Reading<'a> {
 /// Whether all that was noted was followed. What wasn't stays noted.
 type IsDone = bool;
 
-impl PassReader {
-    pub(super) fn new(
-        shared: Arc<Shared>,
-        carrying: Arc<Carrying>,
-        orders: mpsc::Sender<Order>,
-    ) -> PassReader {
-        PassReader {
-            shared,
-            carrying,
-            orders,
-            readers: HashMap::new(),
+impl ShardScan {
+    pub(super) fn new(reader: PassReader) -> ShardScan {
+        ShardScan {
+            reader,
             left: HashMap::new(),
         }
     }
@@ -88,15 +104,16 @@ impl PassReader {
     /// # Errors
     /// The store's. What one carry space fails at holds up no other.
     pub(super) async fn read_some(&mut self, shard: Shard) -> Result<IsDone, StoreError> {
-        let Some(lease) = self.shared.held.borrow().lease_of(shard) else {
+        let PassReader { shared, carrying } = &self.reader;
+        let Some(lease) = shared.held.borrow().lease_of(shard) else {
             // Whoever comes to hold it reads them.
             self.left.remove(&shard);
             return Ok(true);
         };
         let mut left = self.left.remove(&shard).unwrap_or_default();
-        let store = &self.carrying.hosting.store;
+        let store = &carrying.hosting.store;
         let page = store.changed_passes(shard, AT_ONCE + left.versions.len());
-        let mut page = self.carrying.read(page).await?;
+        let mut page = carrying.read(page).await?;
         page.retain(|changed| !left.versions.contains(&changed.version));
         if page.is_empty() {
             return left.failed.map_or(Ok(true), Err);
@@ -107,7 +124,7 @@ impl PassReader {
             of_space.push(changed);
         }
         for (carry_space, changed) in by_space {
-            let read = self.read_carry_space(&lease, carry_space, &changed).await;
+            let read = self.reader.apply_page(&lease, carry_space).await;
             if !matches!(read, Ok(true)) {
                 left.versions.extend(changed.iter().map(|it| it.version));
             }
@@ -116,21 +133,49 @@ impl PassReader {
         self.left.insert(shard, left);
         Ok(false)
     }
+}
 
-    /// Reads what is noted of one carry space.
-    async fn read_carry_space(
-        &mut self,
+impl PassReader {
+    pub(super) fn new(shared: &Arc<Shared>, carrying: &Arc<Carrying>) -> PassReader {
+        PassReader {
+            shared: Arc::clone(shared),
+            carrying: Arc::clone(carrying),
+        }
+    }
+
+    /// Applies all changed passes of a carry space, stopping early at any whose version is missing.
+    ///
+    /// # Errors
+    /// The store's. The remaining passes stay pending.
+    pub(super) async fn apply_pending(
+        &self,
         lease: &Lease,
         carry_space: ContentId,
-        changed: &[ChangedPass],
-    ) -> Result<IsDone, StoreError> {
+    ) -> Result<(), StoreError> {
+        while self.apply_page(lease, carry_space).await? {}
+        Ok(())
+    }
+
+    /// Applies the oldest changed passes of a carry space. False if there were none, or some could not
+    /// be applied.
+    async fn apply_page(&self, lease: &Lease, carry_space: ContentId) -> Result<bool, StoreError> {
+        // Read under the lock, or a stale page could overwrite a newer pass.
+        let mut cache = self.carrying.locks.of(&carry_space).lock().await;
+        let store = &self.carrying.hosting.store;
+        let changed = store.changed_passes_of(&carry_space, AT_ONCE);
+        let changed = self.carrying.read(changed).await?;
+        if changed.is_empty() {
+            return Ok(false);
+        }
         // After the notes: what they tell of is in it.
         let Some(opened) = self.shared.store.open(&carry_space).await? else {
             return Ok(false);
         };
-        let store = &self.carrying.hosting.store;
         let of = store.subscriptions_of(&carry_space);
         let of = self.carrying.read(of).await?;
+        let Some(readers) = self.readers(&mut cache, carry_space, &of).await else {
+            return Ok(false);
+        };
         let taken = self.carrying.read(store.room_taken(&carry_space)).await?;
         let mut reading = Reading {
             lease,
@@ -139,28 +184,26 @@ impl PassReader {
             of,
             touched: BTreeSet::new(),
         };
-        let read = self.follow_all(&mut reading, opened, changed).await;
+        let read = self
+            .follow_all(&mut reading, opened, readers, &changed)
+            .await;
         // However far that came.
         let touched: Vec<ContentId> = reading.touched.into_iter().collect();
         let shards = touched.iter().map(|it| self.shared.store.shard_of(it));
         self.shared.due.rows_changed(shards);
-        let gone = let_go_changed(&self.shared, &self.carrying, &self.orders, &touched).await;
-        if gone.is_err() {
-            self.carrying.rows_changed();
-        }
+        self.carrying
+            .spaces_changed(self.shared.open_spaces.among(&touched));
         read
     }
 
     async fn follow_all(
-        &mut self,
+        &self,
         reading: &mut Reading<'_>,
         opened: OpenedSpace,
+        readers: Readers,
         changed: &[ChangedPass],
     ) -> Result<IsDone, StoreError> {
         let carry_space = reading.carry_space;
-        let Some(readers) = self.readers(carry_space, &reading.of).await else {
-            return Ok(false);
-        };
         let open = move || OpenedCarrySpace::open(carry_space, &opened, readers);
         let Some(Some(mut opened)) = self.shared.yielding.compute(open).await else {
             tracing::error!("a carry space can't be read, and so what it asks for isn't held");
@@ -214,32 +257,25 @@ impl PassReader {
         says: Says,
     ) -> Result<(), StoreError> {
         let named = reading.carried.at(&pass.key);
-        let is_unsupported = matches!(says, Says::Unsupported);
-        let asked = match says {
-            Says::Pass(read) => {
-                let space = read.space();
-                let waits = reading.carried.add(&pass.key, space.id());
-                waits.map(|waits| AskedSpace {
-                    space: NewSpace {
-                        space: space.id(),
-                        constitution: space.canonical(),
-                        read_key: read.read_key(),
-                    },
-                    has_first_key: read.read_key().as_ref() == space.read_key(),
-                    waits,
-                })
+        let (result, space) = match says {
+            Says::Pass(read) => ("counts", Some(NewSpace::from(read.space()))),
+            // The record key still identifies the space.
+            Says::Unreadable => {
+                let store = &self.carrying.hosting.store;
+                let known = store.space_by_pass_key(&reading.carry_space, &pass.key);
+                ("unreadable", self.carrying.read(known).await?)
             }
-            Says::Closed(_) | Says::Unsupported | Says::Nothing => {
+            Says::Closed(_) | Says::Nothing => {
                 reading.carried.remove(&pass.key);
-                None
+                ("none", None)
             }
         };
+        let space = space.filter(|it| it.space != reading.carry_space);
+        let asked = space.and_then(|space| {
+            let waits = reading.carried.add(&pass.key, space.space)?;
+            Some(AskedSpace { space, waits })
+        });
         self.write(reading, pass, asked.as_ref()).await?;
-        let result = match (&asked, is_unsupported) {
-            (Some(_), _) => "counts",
-            (None, true) => "unsupported",
-            (None, false) => "none",
-        };
         let passes = &self.shared.metrics.passes;
         passes.with_label_values(&[result]).inc();
         let asked = asked.map(|asked| asked.space.space);
@@ -269,26 +305,29 @@ impl PassReader {
         reading.touched.extend(spaces.chain([reading.carry_space]));
         let of = std::mem::take(&mut reading.of);
         detach_closed(&self.carrying, &reading.carry_space, account, of).await?;
-        // Where another account has it attached as well, the rest is read for that one next.
         self.write(reading, closing, None).await
     }
 
     /// What opens a carry space's records. `None` where that could not be made.
-    async fn readers(&mut self, carry_space: ContentId, of: &[Subscription]) -> Option<Readers> {
+    async fn readers(
+        &self,
+        cache: &mut ReaderCache,
+        carry_space: ContentId,
+        of: &[Subscription],
+    ) -> Option<Readers> {
         let attached: Vec<Carry> = of.iter().filter_map(|it| it.carry.clone()).collect();
-        if let Some((as_before, readers)) = self.readers.get(&carry_space)
+        if let Some((as_before, readers)) = cache.get(&carry_space)
             && *as_before == attached
         {
             return Some(Arc::clone(readers));
         }
-        let rules = self.carrying.policy().carry_spaces;
-        let make = move || (readers(&attached, rules), attached);
+        let make = move || (readers(&attached), attached);
         let (readers, attached) = self.shared.yielding.compute(make).await?;
-        if self.readers.len() >= READERS_KEPT {
-            self.readers.clear();
+        if cache.len() >= READERS_PER_STRIPE {
+            cache.clear();
         }
         let kept = (attached, Arc::clone(&readers));
-        self.readers.insert(carry_space, kept);
+        cache.insert(carry_space, kept);
         Some(readers)
     }
 }

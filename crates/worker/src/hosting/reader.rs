@@ -5,25 +5,22 @@ use std::sync::Arc;
 use engine::Judge;
 use engine::rows::{OpenedSpace, StoredVersion};
 use hosting::attach::open_carry;
-use hosting::carry_space::{CarrySpace, Entry, NoEntry};
+use hosting::carry_space::{CarrySpace, Entry};
+use hosting::names::PASSES;
 use hosting::pass::Pass;
-use hosting::policy::CarrySpaceRules;
 use hosting::subscription::Carry;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
 use crate::opening::read_constitution;
 
-/// What opens a carry space's records: one for each account that has it attached, of which a rule
-/// lets there be several.
+/// What opens a carry space's records: one for each subscription that has it attached.
 pub(super) type Readers = Arc<[CarrySpace]>;
 
 /// Makes the readers of a carry space that is attached so. One whose invite isn't good by the rules
 /// of now has its passes read by nobody.
-pub(super) fn readers(attached: &[Carry], rules: CarrySpaceRules) -> Readers {
-    let readers = attached
-        .iter()
-        .filter_map(|carry| open_carry(carry, rules).ok());
+pub(super) fn readers(attached: &[Carry]) -> Readers {
+    let readers = attached.iter().filter_map(|carry| open_carry(carry).ok());
     readers.map(|invited| invited.reader).collect()
 }
 
@@ -39,9 +36,9 @@ pub(super) enum Says {
     Pass(Box<Pass>),
     /// That nothing be held for it any more, by this account.
     Closed(Did),
-    /// That a space be held that nobody here can judge.
-    Unsupported,
-    /// Nothing.
+    /// Unknown: the body cannot be opened or parsed. This is never evidence of deletion.
+    Unreadable,
+    /// Nothing: the pass was deleted or withdrawn.
     Nothing,
 }
 
@@ -59,21 +56,19 @@ impl OpenedCarrySpace {
 
     /// Reads a record by its current version. One that was withdrawn says nothing.
     pub(super) fn read(&mut self, current: &StoredVersion) -> Says {
-        let Some(current) = self.judge.counting(current) else {
-            return Says::Nothing;
+        let Some((current, stands)) = self.judge.judge_stored(current) else {
+            return Says::Unreadable;
         };
-        let mut is_unsupported = false;
+        if !stands || current.version.deleted() || current.version.collection() != PASSES {
+            return Says::Nothing;
+        }
         for reader in self.readers.iter() {
             match reader.read(&current) {
                 Ok(Entry::Pass(pass)) => return Says::Pass(pass),
                 Ok(Entry::Closed) => return Says::Closed(reader.account()),
-                Err(NoEntry::Pass(refusal)) => is_unsupported |= refusal.is_unsupported(),
                 Err(_) => {}
             }
         }
-        match is_unsupported {
-            true => Says::Unsupported,
-            false => Says::Nothing,
-        }
+        Says::Unreadable
     }
 }

@@ -47,9 +47,7 @@ impl Carried {
                 space,
                 bytes: 0,
                 is_carried: false,
-                is_served_for_others: false,
                 have_others_room: false,
-                is_read_key_known: true,
             });
         }
         let passed = &mut self.taken.passed;

@@ -14,7 +14,7 @@ use minca_sync::close::Close;
 use super::{Next, SpaceTask, connection_of, say};
 use crate::committer::failure_of;
 use crate::fair_queue::Submitter;
-use crate::hosting::may_change_passes;
+use crate::hosting::{apply_passes_with_retry, may_change_passes};
 use crate::shared::Shared;
 use crate::verify_pool::{Check, Outcomes};
 
@@ -126,11 +126,12 @@ impl SpaceTask {
             })),
             Effect::Commit { job, batch } => {
                 let has_passes = self.terms.is_carry_space && may_change_passes(&batch);
+                self.is_committing_passes = has_passes;
                 self.under_way.push(Box::pin(async move {
                     let outcome = shared.committer.commit(lease, space, batch).await;
-                    // Whatever came of it: one that seemed to fail may have landed.
-                    if has_passes && let Some(carrying) = &shared.carrying {
-                        carrying.passes_changed([lease.shard]);
+                    // Before the engine acknowledges anything. A commit that reported failure may have succeeded.
+                    if has_passes {
+                        apply_passes_with_retry(&shared, lease, space).await;
                     }
                     Event::Committed { job, outcome }
                 }));
@@ -197,11 +198,6 @@ impl SpaceTask {
                 self.read_key = Some(read_key);
                 let open = &self.shared.open_spaces;
                 open.is_held_as(self.space, self.held_as());
-                if !self.from_bucket.is_lost() {
-                    for done in self.to_tell.drain(..) {
-                        let _ = done.send(());
-                    }
-                }
             }
             Effect::Count(count) => self.metrics().count(count),
             // The store may say so before the lease is known to be lost, or the space to be held no

@@ -24,7 +24,7 @@ use store::{SegmentKey, StoreError};
 use tokio::time::{Duration, Instant};
 
 use super::from_bucket::{Feed, Kept, News};
-use super::{Input, Next, SpaceTask, TO_COME_TO_REST, say, sleep_until};
+use super::{Input, Next, SpaceTask, say, sleep_until};
 use crate::connection::Proven;
 use crate::flush::seconds_since_1970;
 
@@ -295,7 +295,7 @@ impl SpaceTask {
                 break;
             }
             if self.inputs.is_closed() {
-                self.come_to_rest(Instant::now() + TO_COME_TO_REST).await;
+                self.finish_work(|task| !task.engine.is_idle()).await;
                 is_back = false;
                 break;
             }

@@ -26,13 +26,9 @@ impl Told for SubscriptionView {
 }
 
 fn paid(subscription: &SubscriptionView) -> String {
-    let renews = match subscription.renews {
-        Some(true) => ", renews by itself",
-        Some(false) | None => "",
-    };
     match subscription.paid_until {
         0 => "never paid".to_owned(),
-        until => format!("paid until {}{renews}", day(until)),
+        until => format!("paid until {}", day(until)),
     }
 }
 

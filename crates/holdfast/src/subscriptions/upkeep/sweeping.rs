@@ -1,5 +1,6 @@
 //! The sweep: ending what nobody pays for, and what nobody asks for since a restore (08 §8.3, §15).
 
+use futures::StreamExt;
 use hosting::reasons::End;
 use hosting::subscription::SubscriptionId;
 use hosting::sweep::{Overdue, Sweep};
@@ -41,6 +42,8 @@ impl Upkeep {
         if !report.ran {
             return Ok(report);
         }
+        let mut has_unexplained =
+            store.has_unexplained().await? && self.has_all_subscriptions().await?;
         if let Some(times) = Overdue::at(&parts.policy, now) {
             let mut last = None;
             loop {
@@ -56,13 +59,11 @@ impl Upkeep {
             }
         }
         self.sweep_unnamed(now, &mut report).await?;
-        loop {
+        while has_unexplained {
             let delete_at = now + End::PassGone.keeps_for();
             let given_up = store.give_up_unexplained(delete_at, PAGE).await?;
             report.unexplained += given_up;
-            if given_up < PAGE as u64 {
-                break;
-            }
+            has_unexplained = given_up == PAGE as u64;
         }
         if report.forgotten + report.detached + report.unexplained > 0 {
             (parts.spaces_changed)().await;
@@ -76,6 +77,27 @@ impl Upkeep {
             );
         }
         Ok(report)
+    }
+
+    /// Whether every subscription in the bucket is readable and in the database. A missing one may
+    /// reference any restored space.
+    async fn has_all_subscriptions(&self) -> Result<bool, StoreError> {
+        let parts = &self.parts;
+        let mut documents = parts.bucket.list_subscriptions(&parts.secret);
+        while let Some(document) = documents.next().await {
+            let is_known = match document {
+                Ok(document) => parts.store.subscription(&document.id).await?.is_some(),
+                Err(_) => false,
+            };
+            if !is_known {
+                tracing::warn!(
+                    "keeping unreferenced restored spaces: a subscription in the bucket is unreadable \
+                     or missing from the database; run `holdfast restore` again"
+                );
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Takes their carry spaces from subscriptions of accounts that the host is no longer for. There

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bucket::{Bucket, FolderStore};
+use bucket::{Bucket, FolderStore, document_subscription};
 use holdfast::subscriptions::restore;
 use hosting::document::{BucketSecret, document_name, read};
 use hosting::policy::Policy;
@@ -260,9 +260,8 @@ async fn a_database_from_before_learns_what_the_bucket_knows_better() {
         Written::Now
     );
     let restore = async || {
-        let rules = Policy::paid().carry_spaces;
         let (bucket, secret) = (host.bucket().await, secret());
-        restore(&copy, &bucket, &secret, rules, NOW).await.unwrap()
+        restore(&copy, &bucket, &secret, NOW).await.unwrap()
     };
     let restored = restore().await;
     assert_eq!(
@@ -292,8 +291,54 @@ async fn who_was_carried_for_nothing_has_a_grace_period_after_a_restore_too() {
     assert_eq!(status(&attach.send(&host).await)["carrying"], true);
     let folder = tempfile::tempdir().unwrap();
     let new = SqliteStore::open(folder.path()).await.unwrap();
-    let rules = Policy::paid().carry_spaces;
-    let restored = restore(&new, &host.bucket().await, &secret(), rules, NOW).await;
+    let restored = restore(&new, &host.bucket().await, &secret(), NOW).await;
     assert_eq!(restored.unwrap().lost, 1);
     assert_eq!(new.note_terms(false, NOW + 5).await.unwrap(), NOW + 5);
+}
+
+#[tokio::test]
+async fn a_full_subscription_reports_since_and_until() {
+    let policy = Policy {
+        quota: Some(0),
+        ..Policy::paid()
+    };
+    let host = Host::with(&settings(), policy, || NOW).await;
+    host.paid().await;
+    let body = handing_over(&key("account"), None);
+    let attach = Call::new("PUT", &key("subscription"), body, NOW);
+    let said = status(&attach.send(&host).await);
+    assert_eq!(
+        said["full"],
+        json!({ "since": NOW, "until": NOW + 30 * DAY })
+    );
+}
+
+impl Host {
+    /// Writes a subscription to the bucket only, as if the database had lost it.
+    pub(super) async fn put_document(&self, subscription: &Subscription, secret: &BucketSecret) {
+        let bucket = self.bucket().await;
+        let put = document_subscription(&*self.store, &bucket, secret, [1; 12], subscription);
+        assert!(put.await.unwrap());
+    }
+}
+
+#[tokio::test]
+async fn none_and_lapsed_are_not_signed_while_the_bucket_is_ahead() {
+    let host = Host::start(&settings()).await;
+    let own = key("subscription");
+    let unpaid = Subscription::new(SubscriptionId::Account(own.did()), NOW);
+    let mut paid = unpaid.clone();
+    paid.pay_until(NOW + DAY);
+    host.put_document(&paid, &secret()).await;
+    is_refused(&host.status(&own, &own, NOW).await, 503);
+    let rolled_back = SubscriptionChange::new(&unpaid, None);
+    host.store.write_subscription(&rolled_back).await.unwrap();
+    is_refused(&host.status(&own, &own, NOW).await, 503);
+    restore(&*host.store, &host.bucket().await, &secret(), NOW)
+        .await
+        .unwrap();
+    assert_eq!(
+        status(&host.status(&own, &own, NOW).await)["state"],
+        "active"
+    );
 }

@@ -235,7 +235,7 @@ async fn a_host_describes_itself_to_any_page_and_promises_no_more_than_there_is(
     let expected = json!({
         "minca": "host/1", "did": key("host").did().to_string(), "name": "Example \"hosting\"",
         "free": false, "price": "$4 a month", "terms": "https://host.example/terms",
-        "peer": "/peer", "sync": 8,
+        "peer": "/peer",
     });
     assert_eq!(body(&answer), expected);
     is_refused(&host.ask("POST", path, None, b"").await, 405);
@@ -309,10 +309,10 @@ async fn a_body_has_an_end() {
 }
 
 #[tokio::test]
-async fn who_asks_too_often_has_to_wait() {
+async fn only_the_overall_rate_limit_applies_to_valid_status_reads() {
     let settings = HostingConfig {
-        requests_per_minute: 3,
-        failures_per_minute: 7,
+        requests_per_minute: 20,
+        failures_per_minute: 3,
         bad_signatures_per_minute: 2,
         ..settings()
     };
@@ -323,24 +323,32 @@ async fn who_asks_too_often_has_to_wait() {
     };
     let (own, other) = (key("subscription"), key("other"));
     let host = Host::start(&settings).await;
-    for _ in 0..3 {
-        assert_eq!(host.status(&own, &own, NOW).await.status, 200);
+    let get = async |host: &Host, path: &str| host.ask("GET", path, None, b"").await;
+    let space = format!(
+        "/host/spaces/{}",
+        text(&vectors()["spaces"]["public"]["id"])
+    );
+    let hand_pass = async |host: &Host| host.ask("PUT", &format!("{space}/pass"), None, b"").await;
+    for _ in 0..5 {
+        assert_eq!(get(&host, &space).await.status, 200);
+        is_refused(&host.status(&own, &own, NOW - 301).await, 401);
     }
-    has_to_wait(&host.status(&own, &own, NOW).await);
-    assert_eq!(host.status(&other, &other, NOW).await.status, 200);
     for _ in 0..2 {
         is_refused(&host.status(&other, &own, NOW).await, 401);
     }
-    has_to_wait(&host.status(&other, &other, NOW).await);
+    has_to_wait(&host.status(&other, &own, NOW).await);
+    has_to_wait(&hand_pass(&host).await);
+    // Fourteen of the twenty calls are used.
+    for _ in 0..6 {
+        assert_eq!(host.status(&own, &own, NOW).await.status, 200);
+    }
+    has_to_wait(&host.status(&own, &own, NOW).await);
+    assert_eq!(get(&host, "/.well-known/minca-host").await.status, 200);
 
     let host = Host::start(&settings).await;
-    let describe = async || host.ask("GET", "/.well-known/minca-host", None, b"").await;
-    for _ in 0..4 {
-        assert_eq!(describe().await.status, 200);
-    }
     for _ in 0..3 {
-        is_refused(&host.ask("GET", "/host/nothing", None, b"").await, 404);
+        is_refused(&get(&host, "/host/nothing").await, 404);
     }
-    has_to_wait(&describe().await);
-    has_to_wait(&host.status(&own, &own, NOW).await);
+    has_to_wait(&hand_pass(&host).await);
+    assert_eq!(get(&host, &space).await.status, 200);
 }

@@ -1,12 +1,13 @@
 //! Spaces that pay for themselves: handing their pass, and how they stand.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
 
 use holdfast::subscriptions::restore;
-use hosting::document::{document_name, read};
+use hosting::document::{BucketSecret, document_name, read};
 use hosting::pass::pass_body;
 use hosting::policy::Policy;
-use hosting::subscription::{Subscription, SubscriptionId};
+use hosting::subscription::{JsonText, Subscription, SubscriptionId};
 use member::raw::HttpAnswer;
 use minca_record::base64url;
 use minca_record::constitution::Constitution;
@@ -14,7 +15,10 @@ use minca_record::derive::SpaceKey;
 use minca_record::file_name::encode_file_name;
 use minca_record::json::{self, MESSAGE_DEPTH};
 use serde_json::{Value, json};
-use store::{Reasons, SqliteStore, SubscriptionChange, Subscriptions, Suspended, Written};
+use store::{
+    Holder, LostSpace, NewSpace, Reasons, Shard, SqliteStore, Store, SubscriptionChange,
+    Subscriptions, Suspended, TakeLease, Written,
+};
 
 use super::attaching::{DAY, secret, status};
 use super::{Host, NOW, is_refused, key, settings, text, vectors};
@@ -81,7 +85,8 @@ async fn a_space_is_carried_by_its_own_pass_once_it_is_paid() {
 
     host.pay(&club, NOW - DAY).await;
     assert_eq!(host.stands(&club).await["state"], "grace");
-    let said = status(&host.hand(&club, &pass(&club, Some(&first))).await);
+    // Clients send their current key. The host goes by the history, which it does not have yet.
+    let said = status(&host.hand(&club, &pass(&club, Some(&later))).await);
     let read_key = |key: &SpaceKey| json!(key.read_key().did().to_string());
     assert_eq!(said["subscription"], format!("space:{}", club.id()));
     assert_eq!(
@@ -99,12 +104,10 @@ async fn a_space_is_carried_by_its_own_pass_once_it_is_paid() {
     let file = names.fold(host.folder.path().join("bucket"), |at, name| at.join(name));
     let document = std::fs::read(file).unwrap();
     assert_eq!(read(&name, &document, &secret()).ok(), kept);
-    let seed = base64url::encode(&first.read_seed());
+    let seed = base64url::encode(&later.read_seed());
     assert!(!String::from_utf8(document).unwrap().contains(&seed));
 
-    // The host has nothing of the space that names the later key: it may be made up.
-    is_refused(&host.hand(&club, &pass(&club, Some(&later))).await, 400);
-    // The same again changes nothing.
+    // Another pass changes nothing.
     let said = status(&host.hand(&club, &pass(&club, Some(&first))).await);
     assert_eq!(said["readKey"], read_key(&first));
     assert_eq!(host.store.subscription(&id).await.unwrap(), kept);
@@ -118,10 +121,6 @@ async fn what_is_no_pass_for_the_space_is_refused_and_leaves_nothing_behind() {
     for bad in [&b"{}"[..], b"not JSON", &others] {
         is_refused(&host.hand(&club, bad).await, 400);
     }
-    let made_up = pass(&private, Some(&SpaceKey::new([9; 32])));
-    is_refused(&host.hand(&private, &made_up).await, 400);
-    assert_eq!(host.stands(&private).await["state"], "none");
-    assert!(!host.is_held(&private).await);
     let whom = Suspended::Space(club.id());
     host.store.suspend(&whom, true).await.unwrap();
     is_refused(&host.hand(&club, &pass(&club, None)).await, 403);
@@ -157,7 +156,7 @@ async fn what_is_no_pass_for_the_space_is_refused_and_leaves_nothing_behind() {
 #[tokio::test]
 async fn it_lapses_and_is_swept_like_an_accounts() {
     static CLOCK: AtomicU64 = AtomicU64::new(0);
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    let now = std::time::SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap().as_secs();
     CLOCK.store(now, Ordering::Relaxed);
     let clock = || CLOCK.load(Ordering::Relaxed);
@@ -190,12 +189,49 @@ async fn a_new_database_learns_of_it_from_the_bucket() {
     status(&host.hand(&club, &pass(&club, Some(&key))).await);
     let folder = tempfile::tempdir().unwrap();
     let new = SqliteStore::open(folder.path()).await.unwrap();
-    let rules = Policy::paid().carry_spaces;
-    let restored = restore(&new, &host.bucket().await, &secret(), rules, NOW).await;
+    let restored = restore(&new, &host.bucket().await, &secret(), NOW).await;
     let restored = restored.unwrap();
     assert_eq!((restored.lost, restored.unreadable), (1, 0));
     let held = new.held_as(&[club.id()]).await.unwrap();
     assert_eq!(held[0].unwrap().read_key, Some(key.read_key().did()));
     // It was free, so there is a grace period if it isn't any more.
     assert_eq!(new.note_terms(false, NOW + 5).await.unwrap(), NOW + 5);
+}
+
+#[tokio::test]
+async fn a_restored_space_survives_an_unreadable_document_or_pass() {
+    let clock = || UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let host = Host::with(&settings(), Policy::free(None), clock).await;
+    // Only this test's sweeps run.
+    host.upkeep.stop().await;
+    let (club, current) = (space("private"), space_key("later_key").read_key().did());
+    let lost = LostSpace {
+        space: NewSpace {
+            read_key: Some(current),
+            ..NewSpace::from(&club)
+        },
+        revision: 1,
+        written: 1,
+        by_operator: false,
+    };
+    let lease = host
+        .store
+        .take_lease(Shard(0), Holder([1; 16]), Duration::from_secs(600));
+    let TakeLease::Taken(lease) = lease.await.unwrap() else {
+        panic!("expected a free lease");
+    };
+    host.store.carry_lost(&lease, &[lost], false).await.unwrap();
+    host.store.mark_restored(&lease, &club.id()).await.unwrap();
+    let subscription = Subscription {
+        pass: JsonText::parse(r#"{"v":3}"#),
+        ..Subscription::new(SubscriptionId::Space(club.id()), NOW)
+    };
+    for (sealed_with, unreadable) in [(BucketSecret::of_host(&[9; 32]), 1), (secret(), 0)] {
+        host.put_document(&subscription, &sealed_with).await;
+        let restored = restore(&*host.store, &host.bucket().await, &secret(), NOW).await;
+        assert_eq!(restored.unwrap().unreadable, unreadable);
+        assert!(host.upkeep.sweep().await.unwrap().ran);
+        assert!(host.is_held(&club).await);
+    }
+    assert_eq!(host.stands(&club).await["readKey"], current.to_string());
 }

@@ -2,9 +2,8 @@
 
 use std::io::Write;
 
-use anyhow::{anyhow, ensure};
+use anyhow::anyhow;
 use hosting::subscription::SubscriptionId;
-use minca_record::derive::SpaceKey;
 
 use super::standing::lines;
 use super::{KeepSpaceArgs, describe, typed_origin};
@@ -41,16 +40,7 @@ pub(super) async fn keep_space(
     let said = client.space_status(&described.did, &id).await;
     let mut status = said.map_err(refused)?.status;
     if !status.is_carrying {
-        // Of a later one the host can't tell that it wasn't made up: the history isn't there yet.
-        let first = space.constitution().read_key();
-        let is_first = |key: &&SpaceKey| first == Some(&key.read_key().did());
-        let key = space.space_keys().find(is_first);
-        ensure!(
-            !space.is_private() || key.is_some(),
-            "this device lacks the first key that the space had, by which a host begins to keep it: \
-             a member who has that key can do this"
-        );
-        let handed = client.hand_pass(&described.did, space.constitution(), key);
+        let handed = client.hand_pass(&described.did, space.constitution(), space.current_key());
         status = handed.await.map_err(refused)?.status;
     }
     if entry.add_node(&pinned(&peer, described.did)) {

@@ -3,7 +3,6 @@
 use std::io::Write;
 
 use anyhow::{bail, ensure};
-use hosting::room::Fullness;
 use hosting::status::Status;
 use hosting::subscription::State;
 use indicatif::HumanBytes;
@@ -155,17 +154,10 @@ pub(super) fn lines(status: &Status, now: u64) -> Vec<String> {
             quota.trim_start_matches(" of")
         ));
     }
-    if status.is_full {
-        let files = match status.fullness() {
-            Fullness::HasRoom => "",
-            Fullness::Full | Fullness::FarOver => ", nor any new file",
-        };
-        lines.push(format!("full     no new space is taken in now{files}"));
-    }
-    if status.frozen > 0 {
+    if let Some(full) = status.full {
+        let since = day(full.since);
         lines.push(format!(
-            "frozen   {}: what is written there isn't kept",
-            status.frozen
+            "full     since {since}: no new spaces or files are accepted"
         ));
     }
     lines.push(format!("said     {}", ago(now.saturating_sub(status.at))));
@@ -199,8 +191,7 @@ fn as_json(
             json.insert(name, bytes);
         }
     }
-    json.insert("full", status.is_full);
-    json.insert("frozen", status.frozen);
+    json.insert("full", status.full.is_some());
     json.insert("at", status.at);
     json.insert("age", now.saturating_sub(status.at));
     json
@@ -221,6 +212,7 @@ fn ago(seconds: u64) -> String {
 mod tests {
     use super::*;
     use crate::identity::Account;
+    use hosting::status::QuotaNotice;
     use hosting::subscription::SubscriptionId;
 
     const NOW: u64 = 1_790_424_000;
@@ -238,8 +230,10 @@ mod tests {
             at: NOW - 2 * 3600,
             bytes: Some(15 << 30),
             quota: Some(10 << 30),
-            is_full: true,
-            frozen: 1,
+            full: Some(QuotaNotice {
+                since: 1_790_000_000,
+                until: NOW,
+            }),
             read_key: None,
             fund: None,
         }
@@ -252,22 +246,10 @@ mod tests {
             "paid     until 2026-09-21, and renews",
             "spaces   3",
             "takes    15.00 GiB of 10.00 GiB",
-            "full     no new space is taken in now, nor any new file",
-            "frozen   1: what is written there isn't kept",
+            "full     since 2026-09-21: no new spaces or files are accepted",
             "said     2 hours ago",
         ];
         assert_eq!(lines(&status(), NOW), expected);
-    }
-
-    #[test]
-    fn files_go_on_where_only_the_spaces_are_too_many() {
-        let many = Status {
-            bytes: Some(5 << 30),
-            frozen: 0,
-            ..status()
-        };
-        let full = "full     no new space is taken in now".to_owned();
-        assert!(lines(&many, NOW).contains(&full));
     }
 
     #[test]
@@ -277,8 +259,7 @@ mod tests {
             paid_until: 0,
             at: NOW + 5,
             bytes: None,
-            is_full: false,
-            frozen: 0,
+            full: None,
             ..status()
         };
         let expected = [

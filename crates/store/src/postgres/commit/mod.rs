@@ -176,11 +176,6 @@ async fn write_wave(
             .filter(|(_, answer)| answer.is_ok());
         landing.filter_map(|(one, _)| Some((locked.get(&one.space)?, one)))
     };
-    let read_keys = landing().filter_map(|(space, one)| {
-        let batch = &one.batch;
-        Some((space.space, batch.read_key?, batch.was_read_key_made_up))
-    });
-    passes::know_keys(connection, &read_keys.collect::<Vec<_>>()).await?;
     write::write(connection, writes).await?;
     let in_carry_spaces = landing().filter(|(space, _)| space.is_carry_space);
     let in_carry_spaces = in_carry_spaces.map(|(space, one)| passes::Written {

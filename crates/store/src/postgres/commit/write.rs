@@ -206,8 +206,7 @@ async fn heads_and_spaces(
                  ) END,
              revision = s.revision
                  + CASE WHEN new.read_key <> coalesce(s.read_key, '') THEN 1 ELSE 0 END,
-             read_key = coalesce(new.read_key, s.read_key),
-             is_read_key_said = s.is_read_key_said AND new.read_key IS NULL
+             read_key = coalesce(new.read_key, s.read_key)
          FROM unnest($5::bigint[], $6::bigint[], $7::bigint[], $8::bigint[], $9::integer[],
                      $10::integer[], $11::integer[], $12::boolean[], $13::boolean[],
                      $14::text[], $15::bigint[], $16::bigint[], $17::boolean[])

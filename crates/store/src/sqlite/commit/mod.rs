@@ -140,10 +140,9 @@ async fn write(
         passes::note(connection, space, id, batch).await?;
     }
     if let Some(read_key) = &batch.read_key {
-        passes::know_keys(connection, id, read_key, batch.was_read_key_made_up).await?;
         sqlx::query(
             "UPDATE spaces SET
-                 revision = revision + (read_key IS NOT ?2), read_key = ?2, is_read_key_said = 0
+                 revision = revision + (read_key IS NOT ?2), read_key = ?2
              WHERE space = ?1",
         )
         .bind(space)

@@ -1,12 +1,13 @@
 //! What is held for subscriptions, until when it is kept, and what of it is taken in.
 
 use engine::rows::{Batch, Takes, Terms, VersionRow};
+use hosting::pass::pass_key;
 use hosting::reasons::CARRY_SPACE_BYTES;
 use hosting::room::Fullness;
 use hosting::subscription::{Carry, Subscription};
-use store::{AskedSpace, HeldAs, NewSpace, StoreError, SubscriptionChange};
+use store::{HeldAs, StoreError, SubscriptionChange};
 
-use super::hosting::{ask, ask_no_more, asked, attach, attached, change, detach, held};
+use super::hosting::{ask, ask_no_more, asked, attach, attached, detach, held, key};
 use super::model::{commit, did, keeping, version};
 use super::subscriptions::id;
 use super::{Database, new_space, space};
@@ -232,106 +233,51 @@ pub(crate) async fn what_is_taken_in_follows_from_who_asks(store: &dyn Database)
     assert_eq!(terms(1).await, Terms { takes, ..system });
 }
 
-pub(crate) async fn a_space_has_the_read_key_of_the_first_pass_until_its_history_says_one(
-    store: &dyn Database,
-) {
+pub(crate) async fn a_pass_never_changes_the_read_key(store: &dyn Database) {
     let lease = attached(store, 1, 1).await;
     attached(store, 2, 2).await;
-    let with = |number, has_first_key| AskedSpace {
-        space: NewSpace {
-            read_key: Some(did(number)),
-            ..new_space(7)
-        },
-        has_first_key,
-        waits: false,
-    };
+    let mut passed = asked(7);
+    passed.space.read_key = Some(did(0));
     let read_key = async || store.door(&space(7)).await.unwrap().unwrap().read_key;
-    ask(store, &lease, 1, &with(0, false)).await;
-    ask(store, &lease, 2, &with(1, false)).await;
-    assert_eq!(read_key().await, Some(did(0)));
-    ask(store, &lease, 2, &with(1, true)).await;
-    assert_eq!(read_key().await, Some(did(1)));
-    let says = async |read_key, number| {
-        let batch = Batch {
-            read_key,
-            ..keeping(vec![version(number)])
-        };
-        commit(store, &lease, space(7), batch).await;
-    };
-    says(Some(did(0)), 1).await;
-    assert_eq!(read_key().await, Some(did(0)));
-    ask(store, &lease, 2, &with(1, true)).await;
-    store.carry(&lease, &with(1, true).space).await.unwrap();
-    assert_eq!(read_key().await, Some(did(0)), "the history knows better");
-    // The operator may say another one all the same.
-    store.carry(&lease, &with(1, true).space).await.unwrap();
-    assert_eq!(read_key().await, Some(did(1)));
-
-    // Of a carry space whoever has it attached knows best.
-    let own = NewSpace {
-        read_key: Some(did(0)),
-        ..new_space(3)
-    };
-    let passed = AskedSpace {
-        space: NewSpace {
-            read_key: Some(did(1)),
-            ..own.clone()
-        },
-        ..asked(3)
-    };
     ask(store, &lease, 1, &passed).await;
-    change(store, 3, Some(&own), 9).await;
-    let door = store.door(&space(3)).await.unwrap().unwrap();
-    assert_eq!(door.read_key, Some(did(0)));
+    assert_eq!(read_key().await, Some(did(0)));
+    let batch = Batch {
+        read_key: Some(did(1)),
+        ..keeping(vec![version(1)])
+    };
+    commit(store, &lease, space(7), batch).await;
+    ask(store, &lease, 2, &passed).await;
+    store.carry(&lease, &passed.space).await.unwrap();
+    assert_eq!(read_key().await, Some(did(1)));
+    // Once the operator hosts it, the operator can override the key.
+    store.carry(&lease, &passed.space).await.unwrap();
+    assert_eq!(read_key().await, Some(did(0)));
 }
 
-pub(crate) async fn a_read_key_is_doubtful_until_the_history_was_asked(store: &dyn Database) {
+pub(crate) async fn a_space_is_found_by_the_record_key_of_its_pass(store: &dyn Database) {
+    let find =
+        async |carry, key: String| store.space_by_pass_key(&space(carry), &key).await.unwrap();
     let lease = attached(store, 1, 1).await;
-    attached(store, 2, 2).await;
-    let with = |number| AskedSpace {
-        space: NewSpace {
-            read_key: Some(did(number)),
-            ..new_space(7)
-        },
-        has_first_key: false,
-        ..asked(7)
+    for number in [7, 8] {
+        ask(store, &lease, 1, &asked(number)).await;
+        assert_eq!(find(1, key(number)).await, Some(new_space(number)));
+        assert_eq!(find(2, key(number)).await, None);
+    }
+    ask_no_more(store, &lease, 1, 7, 0).await;
+    detach(store, 1, 0).await;
+    for number in [7, 8] {
+        assert_eq!(find(2, key(number)).await, Some(new_space(number)));
+    }
+
+    assert!(!store.has_unexplained().await.unwrap());
+    let lost = store::LostSpace {
+        space: new_space(9),
+        revision: 1,
+        written: 1,
+        by_operator: false,
     };
-    let is_doubtful = async || {
-        let door = store.door(&space(7)).await.unwrap().unwrap();
-        door.is_read_key_doubtful
-    };
-    let is_said = async || {
-        let opened = store.open(&space(7)).await.unwrap().unwrap();
-        opened.is_read_key_said
-    };
-    let knows_key_of = async |carry| {
-        let taken = store.room_taken(&space(carry)).await.unwrap();
-        taken.passed[0].is_read_key_known
-    };
-    // The first has it made up.
-    ask(store, &lease, 1, &with(0)).await;
-    ask(store, &lease, 2, &with(1)).await;
-    assert_eq!((is_doubtful().await, is_said().await), (false, true));
-    commit(store, &lease, space(7), keeping(vec![version(1)])).await;
-    assert_eq!((is_doubtful().await, is_said().await), (true, true));
-    // The operator says nothing of it.
-    store.carry(&lease, &with(1).space).await.unwrap();
-    assert!(is_doubtful().await);
-    // While it is read back nobody waits for all of it.
-    store.set_aside(&lease, &space(7)).await.unwrap();
-    commit(store, &lease, space(7), keeping(vec![version(1)])).await;
-    assert_eq!((is_doubtful().await, is_said().await), (false, true));
-    store.mark_restored(&lease, &space(7)).await.unwrap();
-    assert!(is_doubtful().await);
-    let says = Batch {
-        read_key: Some(did(1)),
-        was_read_key_made_up: true,
-        ..Batch::default()
-    };
-    commit(store, &lease, space(7), says).await;
-    assert_eq!((is_doubtful().await, is_said().await), (false, false));
-    assert_eq!(
-        (knows_key_of(1).await, knows_key_of(2).await),
-        (false, true)
-    );
+    store.carry_lost(&lease, &[lost], false).await.unwrap();
+    assert!(store.has_unexplained().await.unwrap());
+    store.set_aside(&lease, &space(9)).await.unwrap();
+    assert_eq!(find(2, pass_key(&space(9))).await, Some(new_space(9)));
 }

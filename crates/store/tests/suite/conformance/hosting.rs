@@ -111,7 +111,6 @@ pub(crate) fn noted(carry_space: u32, passed: u32, number: u64) -> ChangedPass {
 pub(crate) fn asked(passed: u32) -> AskedSpace {
     AskedSpace {
         space: new_space(passed),
-        has_first_key: true,
         waits: false,
     }
 }

@@ -1,14 +1,13 @@
 //! Spaces that pay for themselves (08 §19), held beside what accounts ask for.
 
-use engine::rows::Batch;
 use hosting::reasons::Reason;
 use hosting::room::Fullness;
 use hosting::subscription::{JsonText, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
-use store::{AskedSpace, NewSpace, StoreError, SubscriptionChange, Written};
+use store::{NewSpace, StoreError, SubscriptionChange, Written};
 
 use super::hosting::{LATER, ask, asked, attached, detach, held};
-use super::model::{commit, did, keeping, version};
+use super::model::{commit, keeping, version};
 use super::{Database, lease_for, new_space, space};
 
 /// The subscription of a space that pays for itself.
@@ -127,7 +126,7 @@ pub(crate) async fn its_room_is_told_and_measured_like_a_carry_spaces(store: &dy
         panic!("expected one space, got {taken:?}");
     };
     assert_eq!((taken.carry_space_bytes, passed.space), (0, space(7)));
-    assert!(passed.bytes > 0 && passed.is_carried && !passed.is_served_for_others);
+    assert!(passed.bytes > 0 && passed.is_carried && !passed.have_others_room);
     let of = store.subscriptions_of(&id).await.unwrap();
     assert_eq!(of.iter().map(|it| it.id).collect::<Vec<_>>(), [own_id(7)]);
 
@@ -149,53 +148,6 @@ pub(crate) async fn its_room_is_told_and_measured_like_a_carry_spaces(store: &dy
         store.write_room(&id, &[], frozen, fullness).await.unwrap();
         assert_eq!(is_frozen().await, !frozen.is_empty());
     }
-}
-
-/// A private space with its first read key and the one of a pass, each by a number.
-fn private(number: u32, first: usize, key: usize) -> NewSpace {
-    NewSpace {
-        constitution: format!("{{\"readKey\":\"{}\"}}", did(first)).into_bytes(),
-        read_key: Some(did(key)),
-        ..new_space(number)
-    }
-}
-
-pub(crate) async fn its_read_key_lets_readers_in_until_its_history_says_one(store: &dyn Database) {
-    let key = async || {
-        let held = store.held_as(&[space(7)]).await.unwrap();
-        held[0].unwrap().read_key
-    };
-    let current = async || store.current_read_key(&space(7)).await.unwrap();
-    let hand = async |key| change(store, own_id(7), Some(&private(7, 0, key)), 0).await;
-    let is_named = async || {
-        let taken = store.room_taken(&asks_by(7)).await.unwrap();
-        taken.passed[0].is_read_key_known
-    };
-    hand(1).await;
-    assert_eq!((key().await, current().await), (Some(did(1)), None));
-    assert!(!is_named().await);
-    // An account's pass came later, and the constitution's own key goes before others.
-    let lease = attached(store, 1, 1).await;
-    let passed = |key, has_first_key| AskedSpace {
-        space: private(7, 0, key),
-        has_first_key,
-        waits: false,
-    };
-    ask(store, &lease, 1, &passed(2, false)).await;
-    assert_eq!(key().await, Some(did(1)));
-    ask(store, &lease, 1, &passed(0, true)).await;
-    assert_eq!(key().await, Some(did(0)));
-
-    let lease = lease_for(store, space(7)).await;
-    let changes = Batch {
-        read_key: Some(did(1)),
-        ..keeping(vec![version(1)])
-    };
-    commit(store, &lease, space(7), changes).await;
-    assert_eq!((key().await, current().await), (Some(did(1)), Some(did(1))));
-    assert!(is_named().await);
-    hand(0).await;
-    assert_eq!(key().await, Some(did(1)));
 }
 
 pub(crate) async fn a_space_known_from_its_document_alone_is_read_back(store: &dyn Database) {

@@ -93,14 +93,16 @@ pub(crate) async fn passes_are_read_again_once_who_may_write_them_changes(store:
     attached(store, 1, 2).await;
     let all = [noted(2, 8, 2), noted(2, 9, 3), noted(2, 7, 4)];
     assert_eq!(changed(store, &lease).await, all);
-    // Another subscription that attaches it changes nothing about them.
     let read_all = async || {
         for note in &all {
             read(store, &lease, note, None).await;
         }
     };
     read_all().await;
+    // Another attach may bring an invite that opens more of them.
     attached(store, 2, 2).await;
+    assert_eq!(changed(store, &lease).await, all);
+    read_all().await;
     assert_eq!(changed(store, &lease).await, []);
 
     let change = VersionRow {

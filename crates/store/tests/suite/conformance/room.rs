@@ -1,14 +1,14 @@
 //! What carry spaces take with all that their passes name, and what there is no room for.
 
-use engine::rows::{Batch, Takes};
+use engine::rows::Takes;
 use hosting::policy::Policy;
 use hosting::room::{Fullness, PassedSpace};
 use hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
-use store::{AskedSpace, NewSpace, RoomTaken, SubscriptionChange, room_left};
+use store::{AskedSpace, RoomTaken, SubscriptionChange, room_left};
 
 use super::hosting::{ask, asked, attached, held};
-use super::model::{commit, did, keeping, version};
+use super::model::{commit, keeping, version};
 use super::subscriptions::id;
 use super::{Database, new_space, space};
 
@@ -22,9 +22,7 @@ fn passed(number: u32, bytes: u64) -> PassedSpace {
         space: space(number),
         bytes,
         is_carried: true,
-        is_served_for_others: false,
         have_others_room: false,
-        is_read_key_known: true,
     }
 }
 
@@ -70,7 +68,6 @@ pub(crate) async fn room_is_told_by_what_is_stored_and_who_else_asks(store: &dyn
     store.carry(&lease, &new_space(8)).await.unwrap();
     expected.passed.push(passed(2, 0));
     for place in [1, 2, 4] {
-        expected.passed[place].is_served_for_others = true;
         expected.passed[place].have_others_room = true;
     }
     assert_eq!(taken(store, 1).await, expected);
@@ -84,65 +81,14 @@ pub(crate) async fn room_is_told_by_what_is_stored_and_who_else_asks(store: &dyn
     assert_eq!(taken(store, 1).await, expected);
 }
 
-pub(crate) async fn a_pass_shows_no_size_until_the_history_names_its_read_key(
-    store: &dyn Database,
-) {
-    let lease = attached(store, 1, 1).await;
-    let with = |number: usize, has_first_key| AskedSpace {
-        space: NewSpace {
-            read_key: Some(did(number)),
-            ..new_space(7)
-        },
-        has_first_key,
-        waits: false,
-    };
-    let is_known = async |carry_space| {
-        let taken = taken(store, carry_space).await;
-        taken.passed[0].is_read_key_known
-    };
-    // A key that was made up is the space's as long as nobody says another one.
-    ask(store, &lease, 1, &with(0, false)).await;
-    assert!(!is_known(1).await);
-    attached(store, 2, 2).await;
-    ask(store, &lease, 2, &with(1, true)).await;
-    assert!(is_known(2).await && !is_known(1).await);
-    let with_room = store.with_room(&space(7)).await.unwrap();
-    assert_eq!(with_room, [space(2)]);
-    // What may be made up frees nobody else's from what the space takes.
-    let have_others = async |carry_space| {
-        let taken = taken(store, carry_space).await;
-        let passed = taken.passed[0];
-        (passed.is_served_for_others, passed.have_others_room)
-    };
-    assert_eq!(have_others(1).await, (true, true));
-    assert_eq!(have_others(2).await, (false, false));
-    commit(store, &lease, space(7), keeping(vec![version(1)])).await;
-    assert!(is_known(2).await && !is_known(1).await);
-    // Nor does it open the space to who takes far more than they may.
-    let frozen = [
-        (vec![space(7)], Fullness::FarOver),
-        (Vec::new(), Fullness::HasRoom),
-    ];
-    for (frozen, fullness) in frozen {
-        store
-            .write_room(&space(2), &[], &frozen, fullness)
-            .await
-            .unwrap();
-        let why = store.why_held(&space(7)).await.unwrap().unwrap();
-        assert_eq!(why.is_frozen, !frozen.is_empty());
-    }
-    // The history comes to name it, and then another one.
-    for number in [0, 1] {
-        let batch = Batch {
-            read_key: Some(did(number)),
-            ..Batch::default()
-        };
-        commit(store, &lease, space(7), batch).await;
-        assert!(is_known(1).await);
-    }
-    ask(store, &lease, 1, &with(0, false)).await;
-    assert!(is_known(1).await, "it was named once");
-    assert_eq!(have_others(2).await, (true, true));
+pub(crate) async fn the_time_of_reaching_the_quota_is_kept_until_usage_drops(store: &dyn Database) {
+    let track = async |is_full, now| store.track_full(&space(1), is_full, now).await.unwrap();
+    assert_eq!(track(true, 5).await, None);
+    attached(store, 1, 1).await;
+    assert_eq!(track(true, 10).await, Some(10));
+    assert_eq!(track(true, 20).await, Some(10));
+    assert_eq!(track(false, 30).await, None);
+    assert_eq!(track(true, 40).await, Some(40));
 }
 
 pub(crate) async fn files_wait_while_nobody_who_asks_for_a_space_has_room(store: &dyn Database) {

@@ -28,10 +28,7 @@ pub(crate) async fn a_space_is_carried_once_however_often_it_is_asked_for(store:
     assert_eq!(store.carried(None, 10).await.unwrap(), [expected]);
     assert_eq!(
         store.door(&new.space).await.unwrap(),
-        Some(Door {
-            read_key: None,
-            is_read_key_doubtful: false
-        })
+        Some(Door { read_key: None })
     );
     let opened = store.open(&new.space).await.unwrap().unwrap();
     assert_eq!(opened.constitution, new.constitution);

@@ -62,11 +62,9 @@ fn full(number: u32) -> Subscription {
     Subscription {
         paid_until: (1 << 53) - 1,
         revision: 7,
-        renews: Some(false),
         quota: Some(1 << 40),
         carry: Some(carry(3)),
         pass: Some(json(r#"{"v": 1,  "b": 9007199254740993}"#)),
-        customer: Some("\0 ü\"\u{1F600}".into()),
         invoice: Some(Invoice {
             at: NOW,
             json: json(r#"{"plan":"\u0000","at":1790000000}"#),

@@ -280,6 +280,15 @@ async fn take_every_step_of_hosting(store: &dyn Database, from: u32, count: u32)
             waits,
             ..asked(number)
         };
+        let pending = store.changed_passes_of(&carry_space, 3).await.unwrap();
+        assert_eq!(pending, std::slice::from_ref(&note));
+        assert_eq!(
+            store
+                .space_by_pass_key(&carry_space, &note.key)
+                .await
+                .unwrap(),
+            None
+        );
         read(store, &lease, &note, Some(asked)).await;
         assert_eq!(store.changed_passes(lease.shard, 3).await.unwrap(), []);
         assert!(store.why_held(&space(number)).await.unwrap().is_some());
@@ -311,6 +320,8 @@ async fn take_every_step_of_hosting(store: &dyn Database, from: u32, count: u32)
             store.suspended(None, 3).await.unwrap();
         }
     }
+    store.track_full(&carry_space, true, 1).await.unwrap();
+    store.has_unexplained().await.unwrap();
     store.knows_all_reasons().await.unwrap();
     store.give_up_unexplained(0, 3).await.unwrap();
     store.shards_changed(&[lease.shard]).await.unwrap();
@@ -401,7 +412,7 @@ fn indexes_of(table: &str) -> i64 {
         "versions" => 3,
         // One migration goes through what is there, to check it and to fill a column,
         // one to find files, and one to check it again.
-        "spaces" => 13 + 4,
+        "spaces" => 14 + 4,
         "subscriptions" => 5,
         // One finds those of which parts are there.
         "files" => 4 + 1,

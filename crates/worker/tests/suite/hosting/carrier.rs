@@ -140,12 +140,20 @@ impl Carrier {
         self.attach(account).await;
         let pass = account.pass(space, None);
         self.write(1, account, &pass).await;
-        self.until_held(space, true).await;
+        assert!(self.is_held(space).await);
         pass
     }
 
-    /// Has a device of the account in its carry space, and pushes this there.
+    /// Writes a version to the account's carry space and waits for `stored`.
     pub(crate) async fn write(&mut self, connection: u64, account: &Account, version: &Object) {
+        self.push(connection, account, version).await;
+        let front = &mut self.host.front;
+        assert_eq!(front.next_stored(connection).await, [id_of(version)]);
+        front.gone(connection).await;
+    }
+
+    /// Connects to the account's carry space and pushes a version.
+    pub(crate) async fn push(&mut self, connection: u64, account: &Account, version: &Object) {
         let front = &mut self.host.front;
         let read_key = *account.carry.read_key().unwrap();
         let id = account.carry.id();
@@ -157,8 +165,6 @@ impl Carrier {
         };
         assert_eq!(front.next(connection).await, admitted);
         front.push(connection, version).await;
-        assert_eq!(front.next_stored(connection).await, [id_of(version)]);
-        front.gone(connection).await;
     }
 
     /// Has the database fail at a step, and does something that takes it until it has failed there.
@@ -166,10 +172,7 @@ impl Carrier {
         let failures = &self.host.metrics.store_failures;
         let failed = failures.with_label_values(&["space"]);
         let before = failed.get();
-        self.change_schema(format!(
-            "CREATE TRIGGER fails BEFORE {step} BEGIN SELECT RAISE(ABORT, 'told to'); END"
-        ))
-        .await;
+        self.fail_at(step).await;
         what(self).await;
         let wait = async {
             while failed.get() == before {
@@ -177,6 +180,14 @@ impl Carrier {
             }
         };
         timeout(HANGS, wait).await.expect("it fails");
+    }
+
+    /// Makes the database fail at a step until [`Carrier::mend`].
+    pub(crate) async fn fail_at(&self, step: &str) {
+        self.change_schema(format!(
+            "CREATE TRIGGER fails BEFORE {step} BEGIN SELECT RAISE(ABORT, 'told to'); END"
+        ))
+        .await;
     }
 
     /// Has it work again.
@@ -207,7 +218,7 @@ impl Carrier {
         timeout(HANGS, wait).await.expect("it comes to be so");
     }
 
-    /// How many passes were read with this result.
+    /// How many passes were read with this result. A pass is counted before it is acknowledged.
     pub(crate) fn read(&self, result: &str) -> u64 {
         let passes = &self.host.metrics.passes;
         passes.with_label_values(&[result]).get()

@@ -111,19 +111,22 @@ async fn what_the_database_fails_at_is_done_once_it_can() {
     carrier.attach(&account).await;
 
     let pass = account.pass(&club, None);
-    let write = async |carrier: &mut Carrier| carrier.write(1, &account, &pass).await;
+    let write = async |carrier: &mut Carrier| carrier.push(1, &account, &pass).await;
     carrier.failing_at("INSERT ON passes", write).await;
     assert!(!carrier.is_held(&club).await);
     carrier.mend().await;
-    carrier.until_held(&club, true).await;
+    // The acknowledgement waits for the retry.
+    assert_eq!(carrier.host.front.next_stored(1).await, [id_of(&pass)]);
+    assert!(carrier.is_held(&club).await);
 
     let body = Object::from([("v", Value::from(1u32)), ("closed", true.into())]);
     let closed = account.record(CARRY_CLOSED, body);
-    let write = async |carrier: &mut Carrier| carrier.write(2, &account, &closed).await;
+    let write = async |carrier: &mut Carrier| carrier.push(2, &account, &closed).await;
     carrier.failing_at("UPDATE ON subscriptions", write).await;
     assert!(carrier.is_held(&club).await);
     carrier.mend().await;
-    carrier.until_held(&club, false).await;
+    assert_eq!(carrier.host.front.next_stored(2).await, [id_of(&closed)]);
+    assert!(!carrier.is_held(&club).await);
 
     let other = Account::new(2);
     carrier.attach(&other).await;
@@ -149,9 +152,6 @@ async fn what_the_operator_and_a_subscription_hold_stays_for_whoever_is_left() {
     carrier.attach(&account).await;
     let pass = account.pass(&club, None);
     carrier.write(1, &account, &pass).await;
-    while carrier.read("counts") == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
     carrier.host.front.join(2, club.id(), key(1).did()).await;
     assert!(carrier.host.worker.stop_carrying(club.id()).await.unwrap());
     let version = words(&mut Pen::new(key(1), &club), "a");

@@ -1,7 +1,5 @@
 //! Passes that devices write, delete, make up and close.
 
-use std::time::Duration;
-
 use hosting::names::{CARRY_CLOSED, PASSES};
 use hosting::pass::{pass_body, pass_key};
 use hosting::subscription::SubscriptionId;
@@ -11,10 +9,8 @@ use minca_record::derive::SpaceKey;
 use minca_record::json::{Object, Value};
 use minca_sync::close::Close;
 use store::{Store, Subscriptions};
-use tokio::time::timeout;
-use worker::WorkerConfig;
 
-use super::carrier::{Account, Carrier, HANGS, config, seal, words};
+use super::carrier::{Account, Carrier, seal, words};
 use testkit::accounts;
 use testkit::pen::{Draft, Pen, id_of, key, note, space};
 
@@ -50,7 +46,6 @@ async fn a_space_is_served_from_when_its_pass_is_written_until_that_is_deleted()
         |_| {},
     );
     carrier.write(4, &account, &again).await;
-    carrier.until_held(&club, true).await;
     let opened = carrier.store.open(&club.id()).await.unwrap().unwrap();
     assert_eq!(opened.sums.len(), 1);
     assert_eq!((carrier.read("counts"), carrier.read("none")), (2, 1));
@@ -96,9 +91,6 @@ async fn a_made_up_pass_disconnects_nobody() {
     carrier.write(3, &stranger, &later).await;
     let broken = stranger.record(&pass_key(&club.id()), Object::new());
     carrier.write(4, &stranger, &broken).await;
-    while carrier.read("counts") + carrier.read("none") < 3 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
     let door = carrier.store.door(&club.id()).await.unwrap().unwrap();
     assert_eq!(door.read_key, Some(read_key));
     let mut pen = Pen::new(key(1), &club);
@@ -109,50 +101,103 @@ async fn a_made_up_pass_disconnects_nobody() {
 }
 
 #[tokio::test]
-async fn who_passes_a_space_first_with_a_made_up_key_keeps_nobody_out() {
-    let config = WorkerConfig {
-        idle_close: Duration::from_millis(50),
-        ..config()
-    };
-    let folder = tempfile::tempdir().unwrap();
-    let mut carrier = Carrier::start_with(folder, config, Some(false)).await;
-    let (member, mut stranger) = (Account::new(1), Account::new(2));
-    let club = accounts::private_space(&[member.did(), key(3).did()], &SpaceKey::new([7; 32]));
-    carrier.attach(&stranger).await;
+async fn every_form_of_pass_admits_readers_on_the_constitutions_key() {
+    let mut carrier = Carrier::start().await;
+    let mut account = Account::new(1);
+    carrier.attach(&account).await;
     let made_up = SpaceKey::new([8; 32]);
-    let pass = stranger.pass(&club, Some(&made_up));
-    carrier.write(1, &stranger, &pass).await;
-    carrier.until_held(&club, true).await;
+    for (n, format, space_key) in [(2, 1u32, Some(&made_up)), (3, 1, None), (4, 2, None)] {
+        let club = accounts::private_space(&[key(n).did()], &SpaceKey::new([7; 32]));
+        let mut body = pass_body(&club, space_key);
+        body.insert("v", format);
+        let pass = account.record(&pass_key(&club.id()), body);
+        carrier.write(n, &account, &pass).await;
+        let read_key = *club.read_key().unwrap();
+        assert_eq!(
+            carrier.host.front.door(100 + n, club.id()).await,
+            DoorAnswer::Private { read_key }
+        );
+    }
+}
 
-    // A version that members wrote once, so that there is a history.
-    let old = words(&mut Pen::new(key(1), &club), "old");
-    let door = carrier.store.door(&club.id()).await.unwrap().unwrap();
-    let wrong = door.read_key.unwrap();
+#[tokio::test]
+async fn a_space_is_served_as_soon_as_its_pass_is_acknowledged() {
+    let mut carrier = Carrier::start().await;
+    for n in 1..=100 {
+        let mut account = Account::new(n);
+        let (club, n) = (space(&[&account.key], &[]), u64::from(n));
+        carrier.attach(&account).await;
+        let pass = account.pass(&club, None);
+        carrier.write(n, &account, &pass).await;
+        assert_eq!(
+            carrier.host.front.door(1_000 + n, club.id()).await,
+            DoorAnswer::Public
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_carry_space_does_not_open_until_its_pending_passes_are_applied() {
+    let mut carrier = Carrier::start_in(tempfile::tempdir().unwrap(), None).await;
+    let mut account = Account::new(1);
+    let club = space(&[&key(1)], &[]);
+    carrier.attach(&account).await;
+    let pass = account.pass(&club, None);
+    carrier.write(1, &account, &pass).await;
+    carrier.fail_at("INSERT ON passes").await;
+
+    let mut carrier = Carrier::start_in(carrier.stop().await, Some(false)).await;
+    let (carry, read_key) = (account.carry.id(), *account.carry.read_key().unwrap());
     let front = &mut carrier.host.front;
-    front.admit_on(2, club.id(), stranger.did(), wrong).await;
-    let connection = ConnectionId(2);
-    assert_eq!(front.next(2).await, ToFront::Admitted { connection });
-    front.push(2, &old).await;
-    assert_eq!(front.next_stored(2).await, [id_of(&old)]);
-    front.gone(2).await;
+    front.admit_on(2, carry, account.did(), read_key).await;
+    let (connection, code) = (ConnectionId(2), Close::CouldNotOpen.code());
+    assert_eq!(front.next(2).await, ToFront::Refused { connection, code });
+    carrier.mend().await;
+    carrier.push(3, &account, &pass).await;
+    assert!(carrier.is_held(&club).await);
+}
 
-    let right = *club.read_key().unwrap();
-    assert_ne!(wrong, right);
-    let wait = async {
-        for ask in 100.. {
-            if carrier.host.front.door(ask, club.id()).await
-                == (DoorAnswer::Private { read_key: right })
-            {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+#[tokio::test]
+async fn an_unreadable_pass_keeps_its_space_hosted_and_adds_none() {
+    let mut carrier = Carrier::start().await;
+    let mut account = Account::new(1);
+    let (club, choir) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
+    let mut pass = carrier.have_carried(&mut account, &club).await;
+    let at = pass_key(&club.id());
+    let (known, unknown) = (account.space_key.clone(), SpaceKey::new([9; 32]));
+    let future = |space| {
+        let mut body = pass_body(space, None);
+        body.insert("v", 3u32);
+        body
     };
-    timeout(HANGS, wait).await.expect("the history is asked");
-    let front = &mut carrier.host.front;
-    front.admit_on(3, club.id(), member.did(), right).await;
-    let connection = ConnectionId(3);
-    assert_eq!(front.next(3).await, ToFront::Admitted { connection });
+    for (connection, seal_key, body) in [
+        (2, &known, future(&club)),
+        (3, &known, Object::new()),
+        (4, &known, pass_body(&choir, None)),
+        (5, &unknown, pass_body(&club, None)),
+    ] {
+        let place = (seal_key, account.carry.id(), &*at);
+        pass = seal(
+            &mut account.pen,
+            &Draft::after(&pass, Some("")),
+            place,
+            body,
+            |_| {},
+        );
+        carrier.write(connection, &account, &pass).await;
+        assert!(carrier.is_held(&club).await, "case {connection}");
+    }
+    let new = account.record(&pass_key(&choir.id()), future(&choir));
+    carrier.write(6, &account, &new).await;
+    assert!(!carrier.is_held(&choir).await);
+    assert_eq!(carrier.read("unreadable"), 5);
+
+    carrier.subscribe(&account, None, u32::MAX.into()).await;
+    carrier.attach(&account).await;
+    carrier.until_held(&club, true).await;
+    let gone = account.pen.write(&Draft::after(&pass, None));
+    carrier.write(7, &account, &gone).await;
+    assert!(!carrier.is_held(&club).await);
 }
 
 #[tokio::test]

@@ -1,0 +1,118 @@
+//! Upstream's published examples for hosting and account spaces, except payments and the free tier.
+
+use hosting::description::Description;
+use hosting::device::{DescribedHost, peer_address};
+use hosting::names::STATUS_LABEL;
+use hosting::request::{NotSigned, Request};
+use hosting::status::SignedStatus;
+use hosting::subscription::SubscriptionId;
+use member::hosts::own_space;
+use member::identity::Account;
+use minca_record::content_id::ContentId;
+use minca_record::derive::identity_key;
+use minca_record::hex;
+use serde_json::Value;
+
+const VECTORS: &str = include_str!("../../../../tests/vectors/upstream/06-08.json");
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+#[test]
+fn upstream_examples_pass() {
+    let vectors: Value = serde_json::from_str(VECTORS).unwrap();
+    for case in vectors["cases"].as_array().unwrap() {
+        match (text(&case["kind"]), case["of"].as_str()) {
+            ("accountSpace", _) => account_space(case),
+            ("peerAddress", _) => {
+                let peer = case["peer"].as_str();
+                let url = peer.and_then(|peer| peer_address(text(&case["url"]), peer));
+                assert_eq!(url.as_ref().map(|it| it.address()), case["expect"].as_str());
+            }
+            ("shape", Some("description")) => description(case["value"].clone()),
+            ("shape", Some("authorization")) => authorization(text(&case["value"])),
+            ("shape", Some("status")) => status(case["value"].clone()),
+            // Payments, and the free tier that depends on them, are not implemented.
+            ("shape", Some("limits"))
+            | ("payAnswer" | "accountPayCall" | "webhook" | "fundKept" | "ledger", _) => {}
+            other => panic!("unknown kind of example: {other:?}"),
+        }
+    }
+}
+
+fn account_space(case: &Value) {
+    let account = Account::from_seed(hex::decode_exact(text(&case["seed"])).unwrap());
+    let [label, bound, name] = ["label", "bound", "name"].map(|member| text(&case[member]));
+    let derive = |bound: &str| {
+        own_space::derive(&account, label, bound, name)
+            .unwrap()
+            .id()
+    };
+    assert_eq!(derive(bound).to_string(), case["expect"]["id"]);
+    if label == "minca/account-registry" {
+        assert_eq!(own_space::registry(&account).unwrap().id(), derive(bound));
+    } else if label == "minca/carry" {
+        // The example's host DID is not a real key.
+        let host = account.did();
+        let bound = bound.replace("did:key:zexample", &host.to_string());
+        assert_eq!(
+            own_space::carry_space(&account, &host, 0).unwrap().id(),
+            derive(&bound)
+        );
+    }
+}
+
+/// Asserts that `ours` is the example without the members that Holdfast does not implement.
+fn assert_same(ours: &str, mut example: Value, unimplemented: &[&str]) {
+    example
+        .as_object_mut()
+        .unwrap()
+        .retain(|name, _| !unimplemented.contains(&name.as_str()));
+    assert_eq!(serde_json::from_str::<Value>(ours).unwrap(), example);
+}
+
+fn description(mut example: Value) {
+    example["did"] = identity_key(&[1; 32]).did().to_string().into();
+    let read = DescribedHost::read(example.to_string().as_bytes()).unwrap();
+    let ours = Description {
+        did: read.did,
+        name: read.name,
+        is_free: read.is_free,
+        price: read.price,
+        terms: read.terms,
+    };
+    assert_same(&ours.to_json(), example, &["remind", "bots", "fund"]);
+}
+
+/// The signature is illustrative, so only the last check may fail.
+fn authorization(header: &str) {
+    let fields: Vec<&str> = header.split(['=', ',']).collect();
+    let (did, at) = (fields[1].parse().unwrap(), fields[3].parse().unwrap());
+    let request = Request {
+        method: "GET",
+        target: "/",
+        body: b"",
+    };
+    let refusal = request.check(Some(header), &did, at).unwrap_err();
+    assert_eq!(refusal, NotSigned::BadSignature);
+}
+
+/// The example's ids are shortened, so they are replaced before signing.
+fn status(mut example: Value) {
+    let host = identity_key(&[1; 32]);
+    let id = match text(&example["subscription"]).starts_with("space:") {
+        true => SubscriptionId::Space(ContentId::of(b"space")),
+        false => SubscriptionId::Account(host.did()),
+    };
+    example["subscription"] = id.to_string().into();
+    for name in ["host", "readKey"] {
+        if let Some(did) = example.get_mut(name) {
+            *did = host.did().to_string().into();
+        }
+    }
+    let payload = example.to_string();
+    let signature = host.sign(format!("{STATUS_LABEL}\n{payload}").as_bytes());
+    let read = SignedStatus { payload, signature }.check(&host.did(), &id);
+    assert_same(&read.unwrap().payload(), example, &["plan", "over", "bots"]);
+}
