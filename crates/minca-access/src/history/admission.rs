@@ -70,8 +70,8 @@ impl History {
                 via_invite: Some(_),
                 ..
             } => events * asked,
-            // Every definition is looked at for each that is latest.
-            Kind::Definition { .. } => asked + events * on_key,
+            // Every definition is looked at for each that is latest; twice for a delete.
+            Kind::Definition { .. } => asked + 2 * events * on_key,
             // All members' roles are looked up.
             Kind::Succeed { .. } => 2 * asked + (events + 1) * roles,
             _ => 2 * asked + on_key,

@@ -44,7 +44,7 @@ pub(super) struct Placed {
     /// The events it strikes; those that strike it. Between allowed ones.
     pub(super) strikes: BitSet,
     pub(super) struck_by: BitSet,
-    /// For a stepdown: the revokes and fork proofs that reach it.
+    /// For a stepdown: the revokes and fork proofs that disarm it.
     pub(super) disarmed_by: BitSet,
 }
 

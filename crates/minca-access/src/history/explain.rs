@@ -13,6 +13,7 @@ use super::refusal::{
     SPACE_RELAYS, SPACE_SUCCEED, target_arguments,
 };
 use super::seen::{closure, heads_of};
+use super::strikes::is_step_down;
 use super::validity::Lens;
 use super::view::View;
 use super::work::Work;
@@ -179,6 +180,10 @@ impl History {
 
     /// Of each, which to name, which strikes and which is struck.
     fn strikes_of(&self, pairs: impl Iterator<Item = (Index, Index, Index)>) -> Vec<Strike> {
+        // A strike on a stepdown matters only as part of a cycle.
+        let pairs = pairs.filter(|(_, striker, event)| {
+            !is_step_down(&self.arena, *event) || self.are_mutual(*striker, *event)
+        });
         let strikes = pairs.map(|(named, striker, event)| {
             let is_mutual = self.are_mutual(striker, event);
             Strike {
@@ -192,7 +197,7 @@ impl History {
         strikes
     }
 
-    /// The revokes and fork proofs that reach a stepping down: it ends its account's
+    /// The revokes and fork proofs that disarm a stepdown: it ends its account's
     /// founder status and does nothing more (03 §4.3). Sorted; none for any other event.
     pub fn disarmed_by(&mut self, id: &ContentId) -> Vec<ContentId> {
         self.settle();

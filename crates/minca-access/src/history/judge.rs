@@ -355,7 +355,7 @@ impl History {
         self.work.spent += takers.len() as u64;
         let withdraws = |index: &Index| {
             self.whole.valid.contains(*index)
-                && !self.whole.struck.disarmed.contains(*index)
+                && !self.reach.disarmed.contains(*index)
                 && !saw.contains(*index)
                 && within.is_none_or(|within| within.contains(*index))
                 && !self.covers(*index, record)

@@ -1,7 +1,10 @@
 //! Whether a private space's key is due for a change (03 §4.4, §9.2).
 
+use std::collections::HashSet;
+
+use super::arena::Change;
 use super::names::Name;
-use super::seen::without_seen;
+use super::state::State;
 use super::validity::Lens;
 use super::view::View;
 use super::{History, Index};
@@ -40,46 +43,41 @@ impl History {
         takers.into_iter().any(|(did, taker)| {
             self.whole.valid.contains(taker)
                 && !self.had_seen(key, taker)
-                && self.takes_reading(did, taker)
+                && !self.is_member_after(did, taker)
         })
     }
 
-    fn takes_reading(&mut self, did: Name, taker: Index) -> bool {
+    /// Whether `account` is a member in the own view of `event`, with `event` applied.
+    fn is_member_after(&mut self, account: Name, event: Index) -> bool {
         let (arena, work) = (&self.arena, &mut self.work);
-        let lens = Lens::Among(&self.whole);
-        let before = lens.before(arena, taker);
-        let mut after = before.clone();
-        after.take_in(arena, vec![taker], work);
-        View::bare(arena, lens, before).is_member(did, work)
-            && !View::bare(arena, lens, &after).is_member(did, work)
+        let mut after = arena.event(event).own.clone();
+        after.take_in(arena, vec![event], work);
+        View::bare(arena, Lens::Own, &after).is_member(account, work)
     }
 
-    /// Whether anyone who held the key is no reader now: a reader as it was made, as
-    /// its writer saw it, or assigned a role since that it had not seen.
+    /// Whether a holder of the key is no longer a reader. The holders are the members in the
+    /// key change's own view, and the target of each valid assignment or unassignment that the
+    /// key change had not seen, if that event left it a member.
     fn some_holder_reads_no_more(&mut self, key: Option<Index>) -> bool {
-        let heads = key.map_or(Vec::new(), |key| self.arena.event(key).heads.to_vec());
-        let made_in = self.seen(&without_seen(&self.arena, heads));
-        let as_made = made_in.seen_as(&self.arena, &self.whole);
-        let mut holders = as_made.members(&mut self.work);
-        for (account, at) in self.arena.assignments_at.iter() {
-            let arena = &self.arena;
-            let mut events = at.iter().flat_map(|at| {
-                let events = arena.on_key[at.key as usize].iter();
-                events.map(|index| (*index, at.role))
-            });
-            let assigns_unseen = |(index, role): (Index, Name)| {
-                arena.assigns(index, account, role) == Some(true)
-                    && self.whole.valid.contains(index)
-                    && !self.had_seen(key, index)
-            };
-            if events.any(assigns_unseen) {
-                holders.push(account);
-            }
+        let (arena, work) = (&self.arena, &mut self.work);
+        let now = View::bare(arena, Lens::Among(&self.whole), &self.current);
+        let readers: HashSet<Name> = now.members(work).into_iter().collect();
+        let start = State::start(arena.founders.len());
+        let at_key = key.map_or(&start, |key| &arena.event(key).own);
+        let holders = View::bare(arena, Lens::Own, at_key).members(work);
+        if holders.iter().any(|holder| !readers.contains(holder)) {
+            return true;
         }
-        let now = View::bare(&self.arena, Lens::Among(&self.whole), &self.current);
-        let work = &mut self.work;
-        holders
-            .into_iter()
-            .any(|holder| !now.is_member(holder, work))
+        let valid = self.whole.valid.clone();
+        valid
+            .iter()
+            .any(|index| match self.arena.event(index).change {
+                Change::Assign { did, .. } => {
+                    !readers.contains(&did)
+                        && !self.had_seen(key, index)
+                        && self.is_member_after(did, index)
+                }
+                _ => false,
+            })
     }
 }

@@ -89,6 +89,9 @@ pub enum Refusal {
     /// The definition is contested, and its author may not define it.
     #[error("the definition is contested, and no role of its author grants defining it")]
     Contested,
+    /// The deleted definition is neither in force nor contested (02 §6.3).
+    #[error("the collection has no definition to delete")]
+    DefinitionUnknown,
     /// A public space has no keys.
     #[error("a public space has no keys")]
     PublicSpace,
@@ -123,6 +126,7 @@ impl Refusal {
             Refusal::NotMember => "not-member",
             Refusal::NotFounder => "not-founder",
             Refusal::Contested => "contested",
+            Refusal::DefinitionUnknown => "definition-unknown",
             Refusal::PublicSpace => "public-space",
             Refusal::KeyUsed => "key-used",
             Refusal::Relays => "relays",
@@ -184,7 +188,12 @@ fn check(view: View<'_>, event: &Placed, work: &mut Work) -> Result<(), Refusal>
             }
         }
         Change::Revoke { .. } | Change::Fork { .. } => check_member(view, account, work),
-        Change::Definition { name, .. } => check_definition(view, account, *name, work),
+        Change::Definition { name, deleted } => {
+            if *deleted && view.definition(*name, work) == DefinitionState::None {
+                return Err(Refusal::DefinitionUnknown);
+            }
+            check_definition(view, account, *name, work)
+        }
         Change::Key => check_key(view, event, work),
         Change::Relays => {
             granted(view, account, SPACE_RELAYS, &Object::new(), work)?;

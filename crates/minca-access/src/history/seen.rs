@@ -25,6 +25,8 @@ pub(super) struct SeenView {
     /// What of it is valid judged among itself alone, and the merge of that; `None`
     /// where that is the same.
     alone: Option<(Validity, State)>,
+    /// How many of the stepdowns in `saw` were disarmed when `alone` was computed.
+    disarmed: usize,
     /// The revision of the whole history's validity that `at` is of.
     revision: u64,
 }
@@ -185,11 +187,13 @@ impl Remembered {
         };
         work.spent += saw.words() * (1 + heads.len() as u64);
         let at = State::merged(of.arena, Lens::Among(of.whole), heads, &saw, work);
+        let disarmed = of.reach.disarmed.intersection(&saw).len();
+        // Validity within `saw` changes only when one of its stepdowns is disarmed.
+        let stale = stale.filter(|stale| stale.disarmed == disarmed);
         let alone = match of.reach.is_self_contained(of.arena, &saw, &mut work.spent) {
             true => None,
             false => Some(
                 match stale.as_ref().and_then(|stale| stale.alone.as_ref()) {
-                    // What is valid among itself alone never changes.
                     Some(alone) => alone.clone(),
                     None => {
                         let validity = self.validity_among(of, &saw, work);
@@ -204,6 +208,7 @@ impl Remembered {
             saw,
             at,
             alone,
+            disarmed,
             revision: of.revision,
         }
     }

@@ -6,6 +6,7 @@ use minca_record::json::Text;
 
 use super::arena::Change;
 use super::refusal::Refusal;
+use super::seen::{closure, heads_of};
 use super::{History, Index};
 
 /// What became of an event.
@@ -98,10 +99,18 @@ impl History {
                 assigned: false, ..
             }
             | Change::Invite { open: false, .. } => true,
-            Change::StepDown { .. } => !self.whole.struck.disarmed.contains(*index),
+            Change::StepDown { .. } => !self.reach.disarmed.contains(*index),
             _ => false,
         };
         self.sorted_ids(self.whole.valid.iter().filter(is_reduction))
+    }
+
+    /// Whether `seen` includes a disarmed stepdown, directly or not. Disarming is the only way
+    /// a later event can change `seenAs(seen)` (03 §4.3 step 3).
+    pub fn includes_disarmed_stepdown(&mut self, seen: &[ContentId]) -> bool {
+        self.settle();
+        let heads = heads_of(&self.arena, seen).unwrap_or_default();
+        closure(&self.arena, &heads).meets(&self.reach.disarmed)
     }
 
     /// The reductions that strike each other in circles of two or more, and so stand as

@@ -12,7 +12,8 @@ use super::names::Name;
 /// allowed events only.
 #[derive(Debug, Default)]
 pub(super) struct Reach {
-    /// What can be struck, by its account, by the key that signed it, by its invite.
+    /// Strike targets by account, by signing key and by invite. Stepdowns are targets by
+    /// account only, because revokes and fork proofs disarm them instead.
     by_root: HashMap<Name, Vec<Index>>,
     by_author: HashMap<Name, Vec<Index>>,
     joins: HashMap<Name, Vec<Index>>,
@@ -27,8 +28,9 @@ pub(super) struct Reach {
     closings: HashMap<Name, Vec<Index>>,
     /// The events that strike anything.
     pub(super) strikers: BitSet,
-    /// Stepdowns that some revoke or fork proof reaches.
-    disarmable: Vec<Index>,
+    /// Stepdowns that a revoke or fork proof reaches past its cutoff. They strike and withdraw
+    /// nothing, even in views that lack the revoke or proof.
+    pub(super) disarmed: BitSet,
 }
 
 /// Whether a change leaves an event standing by its cutoff (03 §6.3).
@@ -42,12 +44,15 @@ fn covers(arena: &Arena, reduction: &Placed, event: &Placed) -> bool {
         )
 }
 
-/// Whether nothing strikes the event, ever.
-fn is_never_struck(change: &Change) -> bool {
-    matches!(
-        change,
-        Change::Revoke { .. } | Change::Fork { .. } | Change::StepDown { .. }
-    )
+/// Whether the event is a revoke or fork proof, which no reduction reaches.
+fn is_unreachable(change: &Change) -> bool {
+    matches!(change, Change::Revoke { .. } | Change::Fork { .. })
+}
+
+/// A stepdown is never struck, but strikes on it still count when components are found: a
+/// concurrent reduction of the same account can form a cycle with it, and then both stand.
+pub(super) fn is_step_down(arena: &Arena, index: Index) -> bool {
+    matches!(arena.event(index).change, Change::StepDown { .. })
 }
 
 impl Reach {
@@ -68,11 +73,8 @@ impl Reach {
             self.strikers.insert(index);
         }
         for step_down in &disarmed {
-            let set = &mut arena.events[*step_down as usize].disarmed_by;
-            if set.is_empty() {
-                self.disarmable.push(*step_down);
-            }
-            set.insert(index);
+            arena.events[*step_down as usize].disarmed_by.insert(index);
+            self.disarmed.insert(*step_down);
         }
         self.register(arena, index);
         !struck.is_empty() || !disarmed.is_empty()
@@ -87,15 +89,7 @@ impl Reach {
         let forks = self.forks.get(&(event.author, event.collection));
         let forks = forks.into_iter().flatten().copied();
         let forks = forks.filter(|fork| proves_from(arena, *fork) <= event.event.log_place);
-        if matches!(event.change, Change::StepDown { .. }) {
-            let disarming: BitSet = revokes.chain(forks).collect();
-            if !disarming.is_empty() {
-                self.disarmable.push(index);
-            }
-            arena.events[index as usize].disarmed_by = disarming;
-            return Vec::new();
-        }
-        if is_never_struck(&event.change) {
+        if is_unreachable(&event.change) {
             return Vec::new();
         }
         let is_unseen = |other: &Index| !event.saw.contains(*other);
@@ -104,9 +98,15 @@ impl Reach {
         let closings = via_invite(&event.change).and_then(|invite| self.closings.get(&invite));
         let closings = closings.into_iter().flatten().copied();
         let unseen = takers.chain(closings).filter(is_unseen);
-        let strikers = unseen.chain(revokes).chain(forks).filter(is_uncovered);
-        let strikers: Vec<Index> = strikers.collect();
-        *spent += strikers.len() as u64 + 4;
+        let mut strikers: Vec<Index> = unseen.filter(is_uncovered).collect();
+        let by_key: Vec<Index> = revokes.chain(forks).filter(is_uncovered).collect();
+        *spent += (strikers.len() + by_key.len()) as u64 + 4;
+        if !is_step_down(arena, index) {
+            strikers.extend(by_key);
+        } else if !by_key.is_empty() {
+            self.disarmed.insert(index);
+            arena.events[index as usize].disarmed_by = by_key.into_iter().collect();
+        }
         strikers
     }
 
@@ -140,8 +140,7 @@ impl Reach {
         reached.iter().copied().filter(is_struck).collect()
     }
 
-    /// The earlier stepdowns that this one reaches, if it is a revoke or a fork
-    /// proof. Its cutoff isn't asked. [03 §4.3 leaves that open]
+    /// The earlier stepdowns that this event disarms, if it is a revoke or fork proof.
     fn disarmed_by(&self, arena: &Arena, index: Index) -> Vec<Index> {
         let event = arena.event(index);
         let key = match event.change {
@@ -150,18 +149,22 @@ impl Reach {
             _ => return Vec::new(),
         };
         let step_downs = self.step_downs.get(&key).into_iter().flatten().copied();
-        let reached = step_downs.filter(|other| reaches(event, arena.event(*other)));
-        reached.collect()
+        let is_disarmed = |other: &Index| {
+            let step_down = arena.event(*other);
+            reaches(event, step_down) && !covers(arena, event, step_down)
+        };
+        step_downs.filter(is_disarmed).collect()
     }
 
     fn register(&mut self, arena: &Arena, index: Index) {
         let event = arena.event(index);
-        if matches!(event.change, Change::StepDown { .. }) {
-            self.step_downs.entry(event.author).or_default().push(index);
-        }
-        if !is_never_struck(&event.change) {
+        if !is_unreachable(&event.change) {
             self.by_root.entry(event.root).or_default().push(index);
-            self.by_author.entry(event.author).or_default().push(index);
+            let by_author = match event.change {
+                Change::StepDown { .. } => &mut self.step_downs,
+                _ => &mut self.by_author,
+            };
+            by_author.entry(event.author).or_default().push(index);
         }
         if let Some(invite) = via_invite(&event.change) {
             self.joins.entry(invite).or_default().push(index);
@@ -195,16 +198,8 @@ impl Reach {
         }
     }
 
-    /// The stepdowns that do nothing more among `scope`: some revoke or fork proof in
-    /// it reaches them.
-    pub(super) fn disarmed(&self, arena: &Arena, scope: &BitSet) -> BitSet {
-        let disarmable = self.disarmable.iter().copied();
-        let is_disarmed = |index: &Index| arena.event(*index).disarmed_by.meets(scope);
-        disarmable.filter(is_disarmed).collect()
-    }
-
     /// Whether what is valid among `scope` is what is valid of it among `all`: nothing
-    /// outside strikes into it, nor disarms a stepdown in it.
+    /// outside strikes into it.
     pub(super) fn is_self_contained(&self, arena: &Arena, scope: &BitSet, spent: &mut u64) -> bool {
         for striker in self.strikers.difference(scope) {
             *spent += scope.words();
@@ -212,9 +207,7 @@ impl Reach {
                 return false;
             }
         }
-        self.disarmable
-            .iter()
-            .all(|index| !scope.contains(*index) || arena.event(*index).disarmed_by.meets(scope))
+        true
     }
 }
 
@@ -250,8 +243,6 @@ pub(super) struct Struck {
     pub(super) events: BitSet,
     /// The reductions that are not struck, and strike.
     pub(super) strikers: BitSet,
-    /// Stepdowns that are no reductions.
-    pub(super) disarmed: BitSet,
     /// Reductions that strike each other in a circle, and so all stand as far as each
     /// other goes; two or more in each.
     pub(super) mutual: Vec<Vec<Index>>,
@@ -265,16 +256,12 @@ impl Struck {
     /// after those that strike into it. Both look for what isn't reached yet word by
     /// word, so however many strikes there are the cost is that of the sets.
     pub(super) fn among(arena: &Arena, reach: &Reach, scope: &BitSet, spent: &mut u64) -> Struck {
-        let disarmed = reach.disarmed(arena, scope);
         let nodes: BitSet = reach
             .strikers
             .intersection(scope)
-            .difference(&disarmed)
+            .difference(&reach.disarmed)
             .collect();
-        let mut struck = Struck {
-            disarmed,
-            ..Struck::default()
-        };
+        let mut struck = Struck::default();
         if nodes.is_empty() {
             return struck;
         }
@@ -284,7 +271,7 @@ impl Struck {
             let standing: Vec<Index> = component
                 .iter()
                 .copied()
-                .filter(|index| !arena.event(*index).struck_by.meets(&struck.strikers))
+                .filter(|index| !struck.is_struck(arena, *index))
                 .collect();
             if standing.len() < component.len() {
                 struck.events.unite(&members);
@@ -301,26 +288,26 @@ impl Struck {
         for striker in struck.strikers.iter() {
             reached.unite(&arena.event(striker).strikes);
         }
-        let others: BitSet = reached.intersection(scope).difference(&nodes).collect();
-        struck.events.unite(&others);
+        let reached = reached.intersection(scope);
+        let others = reached.difference(&nodes);
+        let others = others.filter(|index| !is_step_down(arena, *index));
+        struck.events.unite(&others.collect());
         struck
     }
 
-    /// Takes in an event that strikes and disarms nothing.
     fn is_struck(&self, arena: &Arena, index: Index) -> bool {
-        arena.event(index).struck_by.meets(&self.strikers)
+        !is_step_down(arena, index) && arena.event(index).struck_by.meets(&self.strikers)
     }
 
+    /// Adds an event that strikes and disarms nothing.
     pub(super) fn extend(&mut self, arena: &Arena, index: Index) {
         let event = arena.event(index);
         // Earlier reductions may strike this one alone, and were no strikers before.
         for striker in event.struck_by.iter() {
-            if !self.disarmed.contains(striker) && !self.events.contains(striker) {
+            let is_armed = arena.event(striker).disarmed_by.is_empty();
+            if is_armed && !self.events.contains(striker) {
                 self.strikers.insert(striker);
             }
-        }
-        if !event.disarmed_by.is_empty() {
-            self.disarmed.insert(index);
         }
         if self.is_struck(arena, index) {
             self.events.insert(index);
@@ -329,7 +316,7 @@ impl Struck {
 
     pub(super) fn bytes(&self) -> usize {
         let mutual: usize = self.mutual.iter().map(Vec::len).sum();
-        self.events.bytes() + self.strikers.bytes() + self.disarmed.bytes() + 4 * mutual
+        self.events.bytes() + self.strikers.bytes() + 4 * mutual
     }
 }
 

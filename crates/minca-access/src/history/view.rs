@@ -242,13 +242,13 @@ impl<'a> View<'a> {
         }
         DefinitionState::InForce {
             event: winner,
-            defined_by: self.first_definer(winner, key, work),
+            defined_by: self.sole_root(&self.first_definitions(winner, key, work)),
         }
     }
 
     /// Whether the lowest id wins among several latest changes: when they are one
-    /// account's, or none is a delete and all have the same first definer. Two that
-    /// have none don't have the same. [03 §4.4 leaves that open]
+    /// account's, or none is a delete and all have the same first definer. If none has
+    /// a first definer, each must also have seen all its first definitions (03 §4.4).
     fn has_one_winner(&self, latest: &[Index], key: Key, work: &mut Work) -> bool {
         let root = |index: &Index| self.arena.event(*index).root;
         if latest.iter().all(|index| root(index) == root(&latest[0])) {
@@ -257,16 +257,18 @@ impl<'a> View<'a> {
         if latest.iter().any(|index| is_delete(self.arena, *index)) {
             return false;
         }
-        let Some(definer) = self.first_definer(latest[0], key, work) else {
-            return false;
-        };
-        // Who first defined it goes by the deletes a change saw, and most saw the same.
-        let mut last = self.seen_deletes(latest[0], key, work);
-        latest[1..].iter().all(|other| {
-            let deletes = self.seen_deletes(*other, key, work);
-            let is_same = deletes == last;
-            last = deletes;
-            is_same || self.first_definer(*other, key, work) == Some(definer)
+        let mut deletes = self.seen_deletes(latest[0], key, work);
+        let mut firsts = self.first_definitions(latest[0], key, work);
+        let definer = self.sole_root(&firsts);
+        latest.iter().all(|change| {
+            // First definitions depend only on the deletes a change saw, usually the same ones.
+            let seen = self.seen_deletes(*change, key, work);
+            if seen != deletes {
+                deletes = seen;
+                firsts = self.first_definitions(*change, key, work);
+            }
+            let is_seen = |first: &Index| first == change || self.arena.saw(*change, *first);
+            self.sole_root(&firsts) == definer && (definer.is_some() || firsts.iter().all(is_seen))
         })
     }
 
@@ -277,25 +279,28 @@ impl<'a> View<'a> {
         deletes
     }
 
-    /// The account of the first definitions: those of the set that saw every delete
-    /// the winner saw, and none of each other. `None` if they are several accounts'.
-    fn first_definer(&self, winner: Index, key: Key, work: &mut Work) -> Option<Name> {
+    /// The first definitions: of the definitions that saw every delete the winner saw, those
+    /// that saw none of the others.
+    fn first_definitions(&self, winner: Index, key: Key, work: &mut Work) -> Vec<Index> {
         let arena = self.arena;
         let all = self.all_on(key, work);
         let seen_deletes: BitSet = self.seen_deletes(winner, key, work).into_iter().collect();
         let saw_deletes = |index: &Index| seen_deletes.is_within(&arena.event(*index).saw);
-        let candidates: Vec<Index> = all
+        let mut candidates: Vec<Index> = all
             .into_iter()
             .filter(|index| !is_delete(arena, *index) && saw_deletes(index))
             .collect();
         let set: BitSet = candidates.iter().copied().collect();
         work.spent += (set.words() + 1) * candidates.len() as u64;
-        let mut first = candidates
-            .into_iter()
-            .filter(|index| !arena.event(*index).saw.meets(&set))
-            .map(|index| arena.event(index).root);
-        let definer = first.next()?;
-        first.all(|other| other == definer).then_some(definer)
+        candidates.retain(|index| !arena.event(*index).saw.meets(&set));
+        candidates
+    }
+
+    /// The account that wrote all of `events`, if there is exactly one.
+    fn sole_root(&self, events: &[Index]) -> Option<Name> {
+        let mut roots = events.iter().map(|index| self.arena.event(*index).root);
+        let root = roots.next()?;
+        roots.all(|other| other == root).then_some(root)
     }
 
     /// The key changes in their order, the current one last: all by id, but the
