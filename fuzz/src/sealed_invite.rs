@@ -35,7 +35,7 @@ fn body(body: &[u8]) {
     let body = body.as_ref().and_then(Value::as_object);
     let of_this_kind = body.is_some_and(|body| {
         let version = body.get("v").and_then(Value::whole_number);
-        version == Some(2) && body.get("invite").is_some_and(|it| it.as_str().is_some())
+        version == Some(2) && body.get("invite").is_some_and(|it| it.as_object().is_some())
     });
     match opened {
         Ok(()) => assert!(of_this_kind),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use minca_record::json::{Object, Text, Value};
 
+use crate::fields::is_did_key;
 use crate::no_event::NoEvent;
 
 /// The most places a cutoff names in all.
@@ -35,8 +36,8 @@ impl Cutoff {
         self.keys.iter()
     }
 
-    /// Reads `cutoff` of a body; absent, it is empty. What names a key or a
-    /// collection may be any string.
+    /// Reads `cutoff` of a body; absent, it is empty. Keys must start with `did:key:`, and
+    /// places must be integers from 0 to 2^53 − 1 (03 §3.3).
     pub(crate) fn read(body: &Object) -> Result<Cutoff, NoEvent> {
         let Some(cutoff) = body.get("cutoff") else {
             return Ok(Cutoff::default());
@@ -67,25 +68,14 @@ fn read(cutoff: &Value) -> Option<Cutoff> {
     for (key, lines) in cutoff.as_object()?.iter() {
         let lines = lines.as_object()?;
         places += lines.len();
-        if places > MAX_PLACES {
+        if places > MAX_PLACES || !is_did_key(key) {
             return None;
         }
         let lines = lines
             .iter()
-            .map(|(collection, place)| Some((collection.clone(), place_of(place)?)))
+            .map(|(collection, place)| Some((collection.clone(), place.whole_number()?)))
             .collect::<Option<_>>()?;
         keys.insert(key.clone(), lines);
     }
     Some(Cutoff { keys })
 }
-
-/// A place, a non-negative integer. One past 2^53 − 1, where no line gets to,
-/// is taken as the greatest there is, and covers as much. [ours]
-fn place_of(place: &Value) -> Option<u64> {
-    let number = place.as_f64()?;
-    let is_integer = number >= 0.0 && number.trunc() == number;
-    is_integer.then(|| place.whole_number().unwrap_or(GREATEST_PLACE))
-}
-
-/// The greatest place a line can have.
-const GREATEST_PLACE: u64 = minca_record::json::GREATEST_WHOLE_NUMBER;

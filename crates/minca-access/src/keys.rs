@@ -58,7 +58,7 @@ pub fn invite(invite_key: &Text) -> String {
     format!("invite:{}", hex40(&in_utf8(invite_key)))
 }
 
-/// Where an account revokes a key. The order of the two is ours.
+/// Where an account revokes a key.
 pub fn revoke(target: &Text, account: &Did) -> String {
     let hashed = format!("{}{JOINT}{account}", in_utf8(target));
     format!("revoke:{}", hex40(&hashed))
@@ -84,11 +84,9 @@ pub fn member_key(account: &Did) -> String {
     format!("memberkey:{}", hex40(&account.to_string()))
 }
 
-/// Where a box is: the account it is for, the id of the key inside, and the
-/// account that sealed it (03 §9.4). The third part and the order are ours, and
-/// nobody checks where a box is.
+/// The record key of the box in which `by` seals the space key `key_id` to `to` (03 §9.4).
 pub fn box_for(to: &Did, key_id: &str, by: &Did) -> String {
-    format!("box:{}", hex40(&format!("{to}{JOINT}{key_id}{JOINT}{by}")))
+    format!("box:{}", hex40(&format!("{key_id}{JOINT}{to}{JOINT}{by}")))
 }
 
 /// The text as it is hashed: a lone surrogate, which has no UTF-8, becomes

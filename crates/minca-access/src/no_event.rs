@@ -22,7 +22,7 @@ pub enum NoEvent {
     #[error("the body of an access change is a JSON object")]
     Body,
     /// `cutoff`, malformed or of a kind that has none.
-    #[error("`cutoff` must map keys to collections to places, 1,024 in all, where there is one")]
+    #[error("`cutoff` must map `did:key:` DIDs to collections to at most 1,024 log positions")]
     Cutoff,
     /// A member of the body.
     #[error("a member of the body is missing or malformed")]

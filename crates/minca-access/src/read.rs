@@ -112,15 +112,15 @@ fn change_of(
         return Err(NoEvent::Deleted);
     }
     let body = version.body().ok_or(NoEvent::Body)?;
-    if space.is_private && is_sealed_body(body) {
+    if is_sealed_body(body) {
         return Err(NoEvent::Sealed);
     }
     let body = body.as_object().ok_or(NoEvent::Body)?;
     let cutoff = match version.collection() {
         "sys.assign" | "sys.remove" | "sys.revoke" | "sys.stepdown" => Cutoff::read(body)?,
         "sys.role" | "sys.invite" | "sys.succeed" => Cutoff::none_in(body)?,
-        // Where one is neither allowed nor forbidden, it isn't read.
-        _ => Cutoff::default(),
+        // The other kinds ignore a cutoff, but it must still be well-formed.
+        _ => Cutoff::read(body).map(|_| Cutoff::default())?,
     };
     let (kind, key) = match version.collection() {
         "sys.role" => {

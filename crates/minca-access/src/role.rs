@@ -39,7 +39,7 @@ pub(crate) fn read(body: &Object, root: &Did, space: ContentId) -> Option<RoleDe
         .map(|grant| expected.read(grant))
         .collect::<Option<_>>()?;
     let nests = match body.get("nests") {
-        None => Vec::new(),
+        None | Some(Value::Null) => Vec::new(),
         Some(nests) => are_nests(nests, name)?,
     };
     Some(RoleDefinition {

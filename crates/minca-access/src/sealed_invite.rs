@@ -9,7 +9,7 @@ use miniz_oxide::deflate::compress_to_vec_zlib;
 use miniz_oxide::inflate::TINFLStatus;
 use miniz_oxide::inflate::core::{DecompressorOxide, decompress, inflate_flags};
 
-use crate::invitation::{Invite, InviteRefusal, encode_invite};
+use crate::invitation::{Invite, InviteRefusal};
 
 /// The longest blob that is made, in characters: what a mailbox takes (07 §5).
 pub const MAX_BLOB_CHARACTERS: usize = 12_000;
@@ -54,7 +54,7 @@ pub enum SealedInviteError {
     #[error("expected at most {MAX_INFLATED} bytes inflated")]
     TooLarge,
     /// What was deflated.
-    #[error("expected a JSON object with `v` 2 and the string `invite`")]
+    #[error("expected a JSON object with `v` 2 and the object `invite`")]
     Body,
     /// What its `invite` is.
     #[error("`invite` of a sealed invite: {0}")]
@@ -68,20 +68,20 @@ pub(crate) fn pin_of(blob: &str) -> [u8; 16] {
 }
 
 /// Seals an invitation for the link whose secret is `link`. `until` is when the
-/// inviter stops serving it, for display; `nonce` must be random. What is sealed
-/// once is never sealed again: its links name this blob.
+/// inviter stops serving it, in milliseconds since the Unix epoch; `nonce` must be random.
+/// Links name this exact blob, so store it instead of sealing the invitation again.
 ///
 /// # Errors
 /// [`SealInviteError`].
 pub fn seal_invite(
     link: &[u8; 16],
     invitation: &Object,
-    until: Option<&str>,
+    until: Option<u64>,
     nonce: [u8; 12],
 ) -> Result<SealedInvite, SealInviteError> {
     let mut body = Object::from([
         ("v", Value::from(BODY_VERSION)),
-        ("invite", encode_invite(invitation, None).into()),
+        ("invite", invitation.clone().into()),
     ]);
     if let Some(until) = until {
         body.insert("until", until);
@@ -108,14 +108,9 @@ pub(crate) fn open(link: &[u8; 16], blob: &str) -> Result<Invite, SealedInviteEr
     if body.get("v").and_then(Value::whole_number) != Some(BODY_VERSION) {
         return Err(SealedInviteError::Body);
     }
-    let invite = body.get("invite").and_then(Value::as_str);
+    let invite = body.get("invite").and_then(Value::as_object);
     let invite = invite.ok_or(SealedInviteError::Body)?;
-    let invite = Invite::parse(invite).map_err(SealedInviteError::Invite)?;
-    // Ours: a link's secret is derived from the link, never carried.
-    if invite.secret().is_some() {
-        return Err(SealedInviteError::Body);
-    }
-    Ok(invite)
+    Invite::from_invitation(invite.clone()).map_err(SealedInviteError::Invite)
 }
 
 /// Inflates a whole zlib stream, never past [`MAX_INFLATED`]. As in a browser,

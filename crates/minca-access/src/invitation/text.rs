@@ -37,13 +37,22 @@ impl Invite {
         let invitation = json::read(&invitation, MESSAGE_DEPTH);
         let invitation = invitation.map_err(|_| InviteRefusal::NoInvite)?;
         let invitation = invitation.into_object().ok_or(InviteRefusal::NoInvite)?;
+        let invite = Invite::from_invitation(invitation)?;
+        let secret = secret.map(base64url::decode_exact).transpose();
+        let secret = secret.map_err(|_| InviteRefusal::Secret)?;
+        Ok(Invite { secret, ..invite })
+    }
+
+    /// An invite without a secret.
+    pub(crate) fn from_invitation(invitation: Object) -> Result<Invite, InviteRefusal> {
         let collection = invitation.get("collection").and_then(Value::as_str);
         if collection != Some(INVITATIONS) || space_id(&invitation).is_none() {
             return Err(InviteRefusal::NoInvite);
         }
-        let secret = secret.map(base64url::decode_exact).transpose();
-        let secret = secret.map_err(|_| InviteRefusal::Secret)?;
-        Ok(Invite { invitation, secret })
+        Ok(Invite {
+            invitation,
+            secret: None,
+        })
     }
 
     /// The id its space claims.
