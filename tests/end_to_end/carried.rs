@@ -55,8 +55,7 @@ pub fn keep_secret(kit: &mut Kit, folder: &Path) {
 }
 
 async fn meet(link: LinkKind) {
-    let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(link, &flags).await;
+    let mut kit = Kit::start(link).await;
     let url = format!("http://{}", kit.host().listening());
     let temporary = tempfile::tempdir().unwrap();
     let [first, second, card] = ["first", "second", "card"].map(|name| temporary.path().join(name));

@@ -14,6 +14,7 @@ mod kills;
 mod kit;
 mod lapsing;
 mod loading;
+mod local_hosting;
 mod meeting;
 mod members;
 mod operator;

@@ -16,7 +16,7 @@ async fn get(kit: &Kit, target: &str, signed: Option<&str>) -> HttpAnswer {
     let signed = signed.map(|signed| format!("Authorization: {signed}\r\n"));
     let signed = signed.unwrap_or_default();
     let request =
-        format!("GET {target} HTTP/1.1\r\nHost: host\r\nConnection: close\r\n{signed}\r\n");
+        format!("GET {target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{signed}\r\n");
     let answer = http(kit.host().listening(), request.as_bytes(), WAIT).await;
     answer.unwrap()
 }
@@ -50,7 +50,7 @@ async fn a_device_learns_whom_it_asks_and_that_it_has_no_subscription() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_without_subscriptions_has_no_such_paths() {
-    let kit = Kit::start(LinkKind::Channel).await;
+    let kit = Kit::start_with(LinkKind::Channel, &["--hosting-enabled=false"]).await;
     for path in ["/.well-known/minca-host", "/host/subscriptions/any"] {
         assert_eq!(get(&kit, path, None).await.status, 426);
     }

@@ -225,7 +225,13 @@ impl Host {
             None => None,
         };
         let upkeep = hosting.as_ref().map(|hosting| Arc::clone(&hosting.upkeep));
-        let extra_routes = hosting.map(|hosting| subscriptions::routes(hosting, &config.hosting));
+        let extra_routes = hosting.map(|hosting| {
+            let routes = subscriptions::routes(hosting, &config.hosting);
+            match config.hosting.is_free_for_all() {
+                true => subscriptions::local_only(routes),
+                false => routes,
+            }
+        });
         let identity = HostIdentity::of(key);
         let front = Front::start(
             vec![front::tcp(listener)],

@@ -3,13 +3,14 @@
 mod try_out;
 
 use std::io::Write;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use holdfast::admin::{self, CarriedView};
-use holdfast::config::{Config, ConfigArgs, Environment, Loaded};
+use holdfast::config::{Config, ConfigArgs, Environment, HostingConfig, Loaded};
 use holdfast::host::{Host, LinkKind};
 use holdfast::{
     bucket_check, bucket_pause, carry, database, explain, export, host_key, import, load, replay,
@@ -345,7 +346,7 @@ async fn serve(loaded: &Loaded) -> Result<ExitCode> {
         _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
     };
     say(&format!(
-        "{}Serving on ws://{}/peer#{}\nMetrics on http://{}/metrics\n",
+        "{}Serving on ws://{}/peer#{}\nMetrics on http://{}/metrics\n{}\n",
         if host.is_new() {
             "A new host: its key was made just now. Keep a copy of the host key file.\n"
         } else {
@@ -354,6 +355,7 @@ async fn serve(loaded: &Loaded) -> Result<ExitCode> {
         host.listening(),
         host.did(),
         host.metrics_listening(),
+        hosting_notice(&loaded.config.hosting, host.listening()),
     ))?;
     let mut watch = tokio::time::interval(std::time::Duration::from_secs(1));
     loop {
@@ -378,6 +380,17 @@ async fn serve(loaded: &Loaded) -> Result<ExitCode> {
     } else {
         ExitCode::SUCCESS
     })
+}
+
+/// Tells the operator whether apps can subscribe, and at which address.
+fn hosting_notice(hosting: &HostingConfig, address: SocketAddr) -> String {
+    if hosting.is_free_for_all() {
+        format!("Hosting is free for apps on this machine. In the app, enter http://{address}")
+    } else if hosting.enabled {
+        format!("Hosting is on. In the app, enter the https URL that leads to http://{address}")
+    } else {
+        "Hosting is off, so apps cannot subscribe. Set `hosting.enabled` to turn it on.".to_owned()
+    }
 }
 
 /// Migrates, and says from where to where.

@@ -95,8 +95,6 @@ fn config_in(folder: &Path) -> Result<Config> {
         &any_port,
         "--metrics-listen",
         &any_port,
-        "--hosting-enabled=true",
-        "--hosting-free=true",
     ];
     let matches = <Own as clap::CommandFactory>::command().try_get_matches_from(flags)?;
     Ok(Loaded::load(&matches, &Environment::default())?.config)
@@ -113,7 +111,7 @@ async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Resu
     let mut failed = Ok(());
     let held = &given;
     let carry = async |account: &Account, space: &Space| {
-        let by = match takes_anybody(config) {
+        let by = match config.hosting.is_free_for_all() {
             true => Some(subscribe(listening, &url, account, space).await?),
             false => {
                 // A canonical form is always UTF-8.
@@ -165,13 +163,6 @@ async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Resu
     failed?;
     teller.tell_end(&report)?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// Whether the host carries for nothing what anybody hands it: then it is tried as an account would
-/// use it. Any other is given the space by its operator.
-fn takes_anybody(config: &Config) -> bool {
-    let hosting = &config.hosting;
-    hosting.enabled && hosting.free && hosting.accounts.is_empty()
 }
 
 async fn subscribe(

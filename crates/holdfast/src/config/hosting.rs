@@ -15,13 +15,15 @@ const DAY: u64 = 24 * 60 * 60;
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct HostingConfig {
-    /// Whether accounts can subscribe, and hand over spaces to be carried
+    /// Whether accounts can subscribe, and hand over spaces to be carried [default: true if
+    /// `listen` is a loopback address and `proxy.addresses` is empty]
     #[arg(
         id = "hosting.enabled",
         long = "hosting-enabled",
         value_name = "BOOLEAN",
         action = clap::ArgAction::Set,
-        default_value_t = false
+        default_value_t = false,
+        hide_default_value = true
     )]
     pub enabled: bool,
 
@@ -53,13 +55,14 @@ pub struct HostingConfig {
     pub terms: String,
 
     /// Whether every subscription counts as paid. Where others can reach the host, only with
-    /// `hosting.accounts`
+    /// `hosting.accounts` [default: true if `hosting.enabled` is unset and defaults to true]
     #[arg(
         id = "hosting.free",
         long = "hosting-free",
         value_name = "BOOLEAN",
         action = clap::ArgAction::Set,
-        default_value_t = false
+        default_value_t = false,
+        hide_default_value = true
     )]
     pub free: bool,
 
@@ -130,6 +133,13 @@ pub struct HostingConfig {
     pub new_subscriptions_per_day: u32,
 }
 
+impl HostingConfig {
+    /// Whether any account can subscribe without paying. Allowed on loopback only.
+    pub fn is_free_for_all(&self) -> bool {
+        self.enabled && self.free && self.accounts.is_empty()
+    }
+}
+
 /// Why a host can't have subscriptions on these terms.
 #[derive(Debug, thiserror::Error)]
 pub enum HostingConfigError {
@@ -174,6 +184,15 @@ impl Config {
         };
         policy.check(self.others_can_reach())?;
         Ok(Some(policy))
+    }
+
+    /// Turns free hosting on for a host that only this machine can reach. An operator who sets
+    /// `hosting.enabled` gets a free host only by setting `hosting.free` too.
+    pub(super) fn apply_hosting_defaults(&mut self, is_unset: impl Fn(&str) -> bool) {
+        if is_unset("hosting.enabled") && !self.others_can_reach() {
+            self.hosting.enabled = true;
+            self.hosting.free |= is_unset("hosting.free");
+        }
     }
 
     /// Whether anybody outside this machine may come to the host, as far as the settings tell.

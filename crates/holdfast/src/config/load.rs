@@ -106,7 +106,7 @@ impl Loaded {
         check_texts(&table, &sources)?;
 
         // Every value has been tried by itself, so this fails for no input.
-        let config = table
+        let mut config = table
             .try_into::<Config>()
             .map_err(|error| ConfigError::OutOfRange {
                 key: "configuration".to_owned(),
@@ -114,6 +114,7 @@ impl Loaded {
                 expected: "settings that fit together".to_owned(),
                 got: error.message().to_owned(),
             })?;
+        config.apply_hosting_defaults(|key| sources.get(key) == Some(&Source::Default));
         Ok(Self {
             config,
             file: path,

@@ -7,6 +7,7 @@ mod answer;
 mod calls;
 mod carrying;
 mod limits;
+mod local_only;
 mod own;
 mod restoring;
 mod upkeep;
@@ -28,6 +29,7 @@ use crate::config::HostingConfig;
 use answer::{for_all_pages, json, preflight};
 use calls::Calls;
 
+pub use local_only::local_only;
 pub use restoring::{RestoredSubscriptions, restore};
 pub use upkeep::{SpacesChanged, SweepReport, Upkeep, UpkeepParts};
 

@@ -1,0 +1,86 @@
+//! Keeps a host that is free for every account from serving other machines.
+//!
+//! Such a host listens on loopback only, but a reverse proxy, a tunnel or DNS rebinding can still
+//! bring in remote requests. This middleware rejects those it can recognise. `Origin` is not
+//! checked: the app is a page on a public origin, running in a local browser.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Once};
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::header::{CONNECTION, HOST};
+use axum::http::uri::Authority;
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Version};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+
+use super::answer::{Refusal, for_all_pages};
+
+/// Headers that proxies and tunnels add, besides those with `forwarded` in their name.
+const PROXY_HEADERS: [&str; 8] = [
+    "via",
+    "x-real-ip",
+    "x-client-ip",
+    "true-client-ip",
+    "cf-connecting-ip",
+    "fly-client-ip",
+    "cdn-loop",
+    "x-envoy-external-address",
+];
+
+/// Makes `routes` answer 403 to requests that did not come directly from this machine.
+pub fn local_only(routes: Router) -> Router {
+    routes.route_layer(from_fn_with_state(Arc::new(Once::new()), reject_remote))
+}
+
+async fn reject_remote(State(warning): State<Arc<Once>>, request: Request, next: Next) -> Response {
+    // Preflights pass, so that a page can read the error that follows.
+    let cause = remote_evidence(&request).filter(|_| request.method() != Method::OPTIONS);
+    let Some(cause) = cause else {
+        return next.run(request).await;
+    };
+    let message = format!(
+        "free hosting is limited to apps on the host's own machine, and the request {cause}. Use \
+         the address that `holdfast serve` printed. To serve other machines, set \
+         `hosting.enabled = true` and either `hosting.free = true` with `hosting.accounts`, or \
+         `hosting.free = false`"
+    );
+    warning.call_once(|| tracing::warn!("rejected a hosting request (logged once): {message}"));
+    // Never a signed status: clients drop a host that reports no subscription (06 §4).
+    let refusal = Refusal::new(StatusCode::FORBIDDEN, message);
+    for_all_pages(refusal.into_response(), "host")
+}
+
+/// Why the request appears to come from another machine, if it does.
+fn remote_evidence(request: &Request) -> Option<&'static str> {
+    let headers = request.headers();
+    let is_upgrade = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"upgrade");
+    if headers.keys().any(is_proxy_header) {
+        Some("has a header added by a proxy, such as Forwarded, X-Forwarded-For or Via")
+    } else if request.version() < Version::HTTP_11 {
+        // A bare nginx `proxy_pass` rewrites Host and adds no header.
+        Some("uses HTTP/1.0, as reverse proxies do")
+    } else if headers.get(CONNECTION).is_some_and(is_upgrade) {
+        // The usual nginx WebSocket configuration sets this on every request.
+        Some("has `Connection: upgrade`, which WebSocket proxies add")
+    } else if !headers.contains_key(HOST) || !headers.get_all(HOST).iter().all(is_loopback) {
+        Some("does not name localhost or a loopback address in its Host header")
+    } else {
+        None
+    }
+}
+
+fn is_proxy_header(name: &HeaderName) -> bool {
+    name.as_str().contains("forwarded") || PROXY_HEADERS.contains(&name.as_str())
+}
+
+fn is_loopback(host: &HeaderValue) -> bool {
+    let Ok(authority) = Authority::try_from(host.as_bytes()) else {
+        return false;
+    };
+    match authority.host().trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(address) => address.to_canonical().is_loopback(),
+        Err(_) => authority.host().eq_ignore_ascii_case("localhost"),
+    }
+}
