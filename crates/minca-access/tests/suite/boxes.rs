@@ -166,7 +166,7 @@ fn boxes_and_member_keys_are_where_the_protocol_has_them() {
     let (to, by) = (account(1), account(2));
     assert_eq!(
         keys::box_for(&to, "an id", &by),
-        format!("box:{}", hex40(&format!("{to}|an id|{by}")))
+        format!("box:{}", hex40(&format!("an id|{to}|{by}")))
     );
     let record = keys::member_key(&to);
     assert_eq!(record, format!("memberkey:{}", hex40(&to.to_string())));

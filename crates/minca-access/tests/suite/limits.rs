@@ -27,7 +27,7 @@ fn remove_with(cutoff: Value) -> Result<minca_access::Cutoff, NoEvent> {
 fn places(per_key: [usize; 2]) -> Value {
     let keys = per_key.iter().enumerate().map(|(key, count)| {
         let lines: Object = (0..*count).map(|n| (format!("c{n}"), 1u32)).collect();
-        (format!("k{key}"), lines)
+        (format!("{DID}{key}"), lines)
     });
     keys.collect::<Object>().into()
 }
@@ -41,15 +41,16 @@ fn a_cutoff_has_at_most_1024_places_over_all_keys() {
 
 #[test]
 fn a_cutoff_covers_up_to_its_place_in_its_line_alone() {
-    let place = |place: Value| Value::from(Object::from([("k", Object::from([("c", place)]))]));
+    let place = |place: Value| Value::from(Object::from([(DID, Object::from([("c", place)]))]));
     let cutoff = remove_with(place(3u32.into())).unwrap();
-    let (k, c, other) = (Text::from("k"), Text::from("c"), Text::from("d"));
+    let (k, c, other) = (Text::from(DID), Text::from("c"), Text::from("d"));
     assert!(cutoff.covers(&k, &c, 0) && cutoff.covers(&k, &c, 3));
     assert!(!cutoff.covers(&k, &c, 4));
     assert!(!cutoff.covers(&k, &other, 0) && !cutoff.covers(&c, &c, 0));
 
-    let beyond = remove_with(place(Value::Number(1e300))).unwrap();
-    assert!(beyond.covers(&k, &c, minca_record::json::GREATEST_WHOLE_NUMBER));
+    let max = minca_record::json::GREATEST_WHOLE_NUMBER;
+    assert!(remove_with(place(max.into())).unwrap().covers(&k, &c, max));
+    assert_eq!(remove_with(place((max + 1).into())), Err(NoEvent::Cutoff));
     assert_eq!(
         remove_with(place(Value::Number(-1.0))),
         Err(NoEvent::Cutoff)

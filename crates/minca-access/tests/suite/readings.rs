@@ -69,7 +69,7 @@ fn events_that_name_each_other_wait() {
 }
 
 #[test]
-fn a_revoke_disarms_a_stepping_down_whether_or_not_it_covers_it() {
+fn a_revoke_disarms_a_stepdown_only_past_its_cutoff() {
     let mut tale = Tale::new(&[ALICE]);
     let down = tale.tell_with(ALICE, 1, &[], step_down(ALICE));
     let apart = tale.tell_with(ALICE, 2, &[], assign(DAN, "admin"));
@@ -77,6 +77,9 @@ fn a_revoke_disarms_a_stepping_down_whether_or_not_it_covers_it() {
     assert_eq!(told.status(apart), "struck");
 
     tale.cover(ALICE, 1, "sys.stepdown", 0);
+    tale.tell_with(ALICE, 2, &[], revoke(ALICE, 1));
+    assert_eq!(tale.told().status(apart), "struck");
+
     tale.tell_with(ALICE, 2, &[], revoke(ALICE, 1));
     let told = tale.told();
     assert_eq!(told.status(down), "applied");
@@ -104,7 +107,7 @@ fn a_stepping_down_is_disarmed_by_a_revoke_that_came_before_it() {
 }
 
 #[test]
-fn a_revoke_a_writer_had_not_seen_disarms_nothing_as_it_saw_it() {
+fn a_stepdown_is_disarmed_in_views_that_lack_the_revoke() {
     let mut tale = Tale::new(&[ALICE]);
     let down = tale.tell_with(ALICE, 1, &[], step_down(ALICE));
     let apart = tale.tell_with(ALICE, 2, &[], assign(DAN, "member"));
@@ -113,8 +116,64 @@ fn a_revoke_a_writer_had_not_seen_disarms_nothing_as_it_saw_it() {
     let with = tale.record(DAN, 0, &[down, apart, revoked], None);
     let told = tale.told();
     assert_eq!(told.status(apart), "applied");
-    assert_eq!(told.verdict(without), "refused at 3");
+    assert_eq!(told.verdict(without), "stands at 6");
     assert_eq!(told.verdict(with), "stands at 6");
+}
+
+#[test]
+fn disarming_a_stepdown_invalidates_cached_views() {
+    let mut tale = Tale::new(&[ALICE, ANN]);
+    let seen = [
+        tale.tell_with(ALICE, 1, &[], step_down(ALICE)),
+        tale.tell_with(ALICE, 2, &[], assign(DAN, "member")),
+        tale.tell(ANN, &[], assign(BOB, "member")),
+    ];
+    // A strike from outside gives the view its own cached validity.
+    tale.tell(ANN, &[], remove(ANN));
+    let mut history = tale.history();
+    assert!(
+        !history
+            .seen_as(&seen)
+            .unwrap()
+            .assigned
+            .contains_key(&text(DAN))
+    );
+    tale.tell_with(ALICE, 2, &[], revoke(ALICE, 1));
+    history.add(tale.last_event());
+    assert!(
+        history
+            .seen_as(&seen)
+            .unwrap()
+            .assigned
+            .contains_key(&text(DAN))
+    );
+}
+
+#[test]
+fn a_stepdown_and_a_concurrent_leaving_strike_each_other_and_both_stand() {
+    for kinds in [
+        [step_down(ALICE), remove(ALICE)],
+        [remove(ALICE), step_down(ALICE)],
+    ] {
+        let mut tale = Tale::new(&[ALICE]);
+        let role = tale.tell(ALICE, &[], assign(ALICE, "member"));
+        let both = kinds.map(|kind| tale.tell(ALICE, &[role], kind));
+        let told = tale.told();
+        assert_eq!(both.map(|id| told.status(id)), ["applied"; 2]);
+        assert_eq!(told.roles_of(ALICE), "{}");
+        assert_eq!(tale.history().mutual(), [both]);
+    }
+}
+
+#[test]
+fn a_one_way_strike_leaves_a_stepdown_standing() {
+    let mut tale = Tale::new(&[ALICE]);
+    let left = tale.tell_with(ALICE, 2, &[], remove(ALICE));
+    tale.cover(ALICE, 2, "sys.remove", 0);
+    let down = tale.tell_with(ALICE, 1, &[], step_down(ALICE));
+    let told = tale.told();
+    assert_eq!([left, down].map(|id| told.status(id)), ["applied"; 2]);
+    assert_eq!(tale.history().struck_by(&down), []);
 }
 
 #[test]
@@ -163,10 +222,35 @@ fn definitions_made_apart_without_one_first_definer_are_contested() {
 #[test]
 fn a_delete_is_no_first_definition() {
     let mut tale = Tale::new(&[ALICE, ANN]);
-    let first = tale.tell(ALICE, &[], define());
-    let deleted = tale.tell(ANN, &[], delete());
-    tale.tell(ALICE, &[deleted], define());
-    assert_eq!(tale.told().definition(), (first, Some(ALICE)));
+    let original = tale.tell(ALICE, &[], define());
+    let deleted = tale.tell(ALICE, &[original], delete());
+    let changed = tale.tell(ANN, &[original], define());
+    let winner = tale.tell(ALICE, &[deleted], define());
+    let deleted_again = tale.tell(ANN, &[deleted, changed], delete());
+    tale.tell(ALICE, &[deleted_again], define());
+    let told = tale.told();
+    assert_eq!(told.status(deleted_again), "applied");
+    assert_eq!(told.definition(), (winner, Some(ALICE)));
+}
+
+#[test]
+fn deleting_a_definition_that_does_not_exist_is_refused() {
+    let mut tale = Tale::new(&[ALICE, ANN]);
+    let defined = tale.tell(ALICE, &[], define());
+    let backdated = tale.tell(ANN, &[], delete());
+    let told = tale.told();
+    assert_eq!(told.status(backdated), "refused");
+    assert_eq!(told.definition(), (defined, Some(ALICE)));
+}
+
+#[test]
+fn changes_without_a_first_definer_are_uncontested_if_each_saw_all_first_definitions() {
+    let mut tale = Tale::new(&[ALICE, ANN]);
+    let firsts = [ALICE, ANN].map(|by| tale.tell(by, &[], define()));
+    let [lowest, _] = [ALICE, ANN].map(|by| tale.tell(by, &firsts, define()));
+    assert_eq!(tale.told().definition(), (lowest, None));
+    tale.tell(ANN, &firsts[1..], define());
+    assert_ne!(tale.told().current("contested"), "{}");
 }
 
 #[test]
@@ -204,7 +288,7 @@ fn keys_made_apart_are_in_the_order_of_their_events() {
 }
 
 #[test]
-fn who_held_the_key_as_its_maker_saw_it_makes_a_change_due_however_it_reads_no_more() {
+fn a_key_is_due_while_a_member_of_its_own_view_is_no_reader() {
     let mut tale = Tale::new(&[ALICE]);
     let bob = tale.tell(ALICE, &[], assign(BOB, "admin"));
     let eve = tale.tell(BOB, &[bob], assign(DAN, "member"));
@@ -214,8 +298,23 @@ fn who_held_the_key_as_its_maker_saw_it_makes_a_change_due_however_it_reads_no_m
     let told = tale.told();
     assert_eq!(told.status(eve), "struck");
     assert!(told.key_due());
-    tale.tell(ALICE, &[made, demotion], key("b", 2));
+    // The struck assignment stays in the own view of every later key, until a removal.
+    let second = tale.tell(ALICE, &[made, demotion], key("b", 2));
+    assert!(tale.told().key_due());
+    let removal = tale.tell(ALICE, &[second], remove(DAN));
+    tale.tell(ALICE, &[removal], key("c", 3));
     assert!(!tale.told().key_due());
+}
+
+#[test]
+fn an_unseen_unassignment_that_leaves_a_role_makes_a_key_holder() {
+    let mut tale = Tale::new(&[ALICE, ANN]);
+    let roles = ["member", "mod"].map(|role| tale.tell(ALICE, &[], assign(DAN, role)));
+    let removal = tale.tell(ALICE, &roles, remove(DAN));
+    tale.tell(ALICE, &[removal], key("a", 1));
+    assert!(!tale.told().key_due());
+    tale.tell(ANN, &roles, take(DAN, "mod"));
+    assert!(tale.told().key_due());
 }
 
 #[test]

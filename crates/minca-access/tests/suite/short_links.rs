@@ -105,7 +105,7 @@ fn first_invitation(vectors: &serde_json::Value) -> Object {
 #[test]
 fn what_is_sealed_opens_for_its_link_and_no_other() {
     let invitation = first_invitation(&vectors());
-    let until = Some("2026-11-25T18:15:44.884Z");
+    let until = Some(1_795_630_544_884);
     let sealed = seal_invite(&[1; 16], &invitation, until, [2; 12]).unwrap();
     let link = ShortLink::new([1; 16], sealed.pin, &[]);
     let invite = link

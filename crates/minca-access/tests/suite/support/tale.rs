@@ -206,6 +206,11 @@ pub struct Tale {
 }
 
 impl Tale {
+    /// The most recently added event.
+    pub fn last_event(&self) -> Event {
+        self.case.events.last().unwrap().clone()
+    }
+
     pub fn new(founders: &[Person]) -> Tale {
         let mut ids: Vec<_> = (0u8..32).map(|it| ContentId::of(&[it])).collect();
         ids.sort();

@@ -2,7 +2,6 @@
 
 use minca_access::Kind;
 use minca_access::case::Probe;
-use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Text, Value};
 
 use super::may::{Body, Invocation};
@@ -111,12 +110,6 @@ impl Model {
             .entry(among.clone())
             .or_insert_with(|| self.valid_among(among));
         self.merge(&(set & valid), views)
-    }
-
-    /// The state as the writer of a record with this `seen` saw it (`seenAs`).
-    pub fn seen_as(&self, seen: &[ContentId]) -> Option<State> {
-        let seen = self.closure(seen)?;
-        Some(self.merge_valid_among(&seen, &seen))
     }
 
     fn covers_record(&self, event: usize, record: &Probe) -> bool {

@@ -1,6 +1,9 @@
 //! Whether the key is due to change (03 §4.4, §9.2).
 
+use std::collections::BTreeSet;
+
 use minca_access::Kind;
+use minca_record::json::Text;
 
 use super::Model;
 
@@ -24,28 +27,29 @@ impl Model {
     /// from someone: a reader in its own view and not with it merged in.
     fn was_reading_taken(&self) -> bool {
         let took = |event: usize| {
-            let mut with = &self.saw[&event] & &self.valid;
-            with.insert(event);
-            let after = self.merge(&with, &self.valid_views).members();
-            let before = self.valid_views[&event].members();
-            !before.is_subset(&after)
+            let before = self.own_views[&event].members();
+            !before.is_subset(&self.members_after(event))
         };
         let mut events = self.valid.iter().copied();
         events.any(|event| !self.saw_current_key(event) && took(event))
     }
 
-    /// Whether someone who held the current key, as its maker saw it or by a valid
-    /// assignment the key had not seen, is no reader now.
+    /// The members in an event's own view, with the event applied.
+    fn members_after(&self, event: usize) -> BTreeSet<Text> {
+        let mut with = &self.saw[&event] & &self.allowed;
+        with.insert(event);
+        self.merge(&with, &self.own_views).members()
+    }
+
+    /// Whether a holder of the current key is no longer a reader.
     fn reads_a_holder_no_more(&self) -> bool {
-        let seen = self.current_key().map(|it| self.events[it].seen.clone());
-        let as_made = self.seen_as(&seen.unwrap_or_default());
-        let mut holders = as_made.map(|it| it.members()).unwrap_or_default();
+        let mut holders = match self.current_key() {
+            Some(key) => self.members_after(key),
+            None => self.start.members(),
+        };
         for &event in &self.valid {
-            if let Kind::Assign {
-                did,
-                assigned: true,
-                ..
-            } = self.kind(event)
+            if let Kind::Assign { did, .. } = self.kind(event)
+                && self.members_after(event).contains(did)
                 && !self.saw_current_key(event)
             {
                 holders.insert(did.clone());

@@ -168,7 +168,14 @@ impl Model {
         let definers: BTreeSet<Option<Text>> =
             latest.iter().map(|it| self.defined_by(*it, all)).collect();
         let none_deletes = !latest.iter().any(|it| self.is_deleted(*it));
-        let one_definer = definers.len() == 1 && !definers.contains(&None);
+        let saw_firsts = |event: &usize| {
+            let firsts = self.first_definitions(*event, all);
+            firsts
+                .iter()
+                .all(|it| it == event || self.did_see(*event, *it))
+        };
+        let one_definer =
+            definers.len() == 1 && (!definers.contains(&None) || latest.iter().all(saw_firsts));
         if roots.len() > 1 && !(none_deletes && one_definer) {
             let ids = latest.iter().map(|it| self.id(*it)).collect();
             state.contested.insert(name.clone(), ids);
@@ -181,10 +188,8 @@ impl Model {
         }
     }
 
-    /// Who first defined the collection that `winner` defines, if it is one
-    /// account. A removal is a delete of the definition, and a delete is no first
-    /// definition.
-    fn defined_by(&self, winner: usize, all: &Set) -> Option<Text> {
+    /// The first definitions since the deletes that `winner` saw. A delete is never one.
+    fn first_definitions(&self, winner: usize, all: &Set) -> Set {
         let is_removal = |event: &&usize| self.is_deleted(**event) && self.did_see(winner, **event);
         let removals: Vec<usize> = all.iter().filter(is_removal).copied().collect();
         let saw_removals = |event: usize| removals.iter().all(|it| self.did_see(event, *it));
@@ -194,9 +199,14 @@ impl Model {
             .filter(|it| !self.is_deleted(*it) && saw_removals(*it))
             .collect();
         let saw_none = |event: &&usize| !candidates.iter().any(|it| self.did_see(**event, *it));
-        let firsts: BTreeSet<Text> = candidates
+        candidates.iter().filter(saw_none).copied().collect()
+    }
+
+    /// The account that wrote the first definitions, if there is exactly one.
+    fn defined_by(&self, winner: usize, all: &Set) -> Option<Text> {
+        let firsts: BTreeSet<Text> = self
+            .first_definitions(winner, all)
             .iter()
-            .filter(saw_none)
             .map(|it| self.root(*it).clone())
             .collect();
         if firsts.len() == 1 {

@@ -52,8 +52,13 @@ pub fn is_granted(kind: &Kind, root: &Text, state: &State) -> bool {
                 && (!*open || assigns(role))
         }
         Kind::Revoke { .. } | Kind::Fork { .. } => state.is_member(root),
-        Kind::Definition { name, .. } => {
+        Kind::Definition { name, deleted } => {
             let name = Text::from(&**name);
+            let exists =
+                state.definitions.contains_key(&name) || state.contested.contains_key(&name);
+            if *deleted && !exists {
+                return false;
+            }
             let defines = may(
                 "/collection/define",
                 Object::from([("collection", name.clone())]),

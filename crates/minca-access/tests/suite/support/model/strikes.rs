@@ -8,10 +8,11 @@ use minca_record::json::Text;
 use super::{Model, Set, account};
 
 impl Model {
-    /// Whether an allowed event is a reduction among the allowed events `among`.
+    /// Whether an allowed event is a reduction.
     /// What is allowed of these kinds takes something in its own view, but a
-    /// stepping down that a revoke or a fork proof reaches does not.
-    pub(super) fn is_reduction(&self, event: usize, among: &Set) -> bool {
+    /// stepping down that a revoke or a fork proof anywhere in the history reaches
+    /// past its cutoff does not.
+    pub(super) fn is_reduction(&self, event: usize) -> bool {
         match self.kind(event) {
             Kind::Remove { .. }
             | Kind::Assign {
@@ -20,9 +21,10 @@ impl Model {
             | Kind::Revoke { .. }
             | Kind::Fork { .. }
             | Kind::Invite { open: false, .. } => true,
-            Kind::StepDown { .. } => !among.iter().any(|other| {
+            Kind::StepDown { .. } => !self.allowed.iter().any(|other| {
                 matches!(self.kind(*other), Kind::Revoke { .. } | Kind::Fork { .. })
                     && self.reaches(*other, event)
+                    && !self.covers(*other, event)
             }),
             _ => false,
         }
@@ -71,13 +73,14 @@ impl Model {
             self.kind(reduction),
             Kind::Revoke { .. } | Kind::Fork { .. }
         );
-        let is_never_struck = matches!(
-            self.kind(event),
-            Kind::Revoke { .. } | Kind::Fork { .. } | Kind::StepDown { .. }
-        );
+        let is_exempt = match self.kind(event) {
+            Kind::Revoke { .. } | Kind::Fork { .. } => true,
+            Kind::StepDown { .. } => whatever_was_seen,
+            _ => false,
+        };
         let are_concurrent = !self.did_see(reduction, event) && !self.did_see(event, reduction);
         reduction != event
-            && !is_never_struck
+            && !is_exempt
             && (whatever_was_seen || are_concurrent)
             && self.reaches(reduction, event)
             && !self.covers(reduction, event)
@@ -107,7 +110,7 @@ impl Model {
         let reductions: Set = among
             .iter()
             .copied()
-            .filter(|it| self.is_reduction(*it, among))
+            .filter(|it| self.is_reduction(*it))
             .collect();
         let of = |event: &usize| &self.strikers[event] & &reductions;
         among.iter().map(|event| (*event, of(event))).collect()
@@ -117,7 +120,11 @@ impl Model {
     /// component strikes.
     pub(super) fn unstruck(&self, among: &Set) -> Set {
         let strikers = self.strikers(among);
-        let mut known = BTreeMap::new();
+        // Strikes on a stepdown shape the components, but never take effect.
+        let step_downs = among
+            .iter()
+            .filter(|it| matches!(self.kind(**it), Kind::StepDown { .. }));
+        let mut known = step_downs.map(|it| (*it, true)).collect();
         for event in among {
             is_unstruck(*event, &strikers, &mut known);
         }
@@ -140,7 +147,7 @@ impl Model {
 
     /// The applied reductions of the whole history.
     pub(super) fn applied_reductions(&self) -> Set {
-        let is_reduction = |event: &usize| self.is_reduction(*event, &self.allowed);
+        let is_reduction = |event: &usize| self.is_reduction(*event);
         self.valid.iter().copied().filter(is_reduction).collect()
     }
 }
