@@ -60,7 +60,7 @@ fn boxes_open_as_the_vectors_say() {
             .any(|key| key["keyId"] == id && key["readKey"] == *read_key)
     };
     let cases = boxes["cases"].as_array().unwrap();
-    assert_eq!(cases.len(), 13);
+    assert_eq!(cases.len(), 14);
     for case in cases {
         let body = read(&case["body"]);
         let opened = KeyBox::read(space, &body)
@@ -163,11 +163,11 @@ fn who_has_no_box_of_a_key_by_one_who_may_change_it_lacks_one() {
 
 #[test]
 fn boxes_and_member_keys_are_where_the_protocol_has_them() {
-    let (to, by) = (account(1), account(2));
-    assert_eq!(
-        keys::box_for(&to, "an id", &by),
-        format!("box:{}", hex40(&format!("an id|{to}|{by}")))
-    );
+    for case in vectors()["boxes"]["recordKeys"].as_array().unwrap() {
+        let [to, by] = ["to", "by"].map(|name| Did::parse(text(&case[name])).unwrap());
+        assert_eq!(keys::box_for(&to, text(&case["keyId"]), &by), case["key"]);
+    }
+    let to = account(1);
     let record = keys::member_key(&to);
     assert_eq!(record, format!("memberkey:{}", hex40(&to.to_string())));
     for collection in [BOXES, MEMBER_KEYS] {

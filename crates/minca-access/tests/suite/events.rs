@@ -6,18 +6,18 @@ use minca_record::version::check;
 
 /// The kinds and how many cases each has.
 const KINDS: [(&str, usize); 12] = [
-    ("assign", 59),
-    ("definition", 27),
-    ("fork", 37),
-    ("invite", 29),
-    ("keepers", 39),
-    ("key", 33),
-    ("relays", 39),
-    ("remove", 27),
-    ("revoke", 32),
-    ("role", 68),
-    ("stepdown", 27),
-    ("succeed", 30),
+    ("assign", 73),
+    ("definition", 31),
+    ("fork", 43),
+    ("invite", 33),
+    ("keepers", 45),
+    ("key", 39),
+    ("relays", 45),
+    ("remove", 48),
+    ("revoke", 40),
+    ("role", 85),
+    ("stepdown", 32),
+    ("succeed", 34),
 ];
 
 #[test]
@@ -41,8 +41,13 @@ fn a_version_yields_exactly_its_event_or_none() {
             let about = format!("{kind}: {}", case["name"]);
             match came {
                 Ok(event) => {
-                    assert_eq!(as_written(&event), read(&case["yields"]), "{about}");
                     let version = checked.unwrap().version;
+                    let mut expected = case["yields"].clone();
+                    // A `seen` entry that is no content id becomes an id that matches nothing.
+                    if expected["seen"][0] == "x" {
+                        expected["seen"][0] = version.seen()[0].to_string().into();
+                    }
+                    assert_eq!(as_written(&event), read(&expected), "{about}");
                     assert_eq!(event.log_place, version.log().n, "{about}");
                     good += 1;
                 }

@@ -45,11 +45,12 @@ fn check(invite: &str) -> Result<Invitation, InviteRefusal> {
 fn invitations_are_accepted_or_refused_as_the_vectors_say() {
     let vectors = vectors();
     let cases = vectors["invitations"]["cases"].as_array().unwrap();
-    assert_eq!(cases.len(), 51);
+    assert_eq!(cases.len(), 57);
+    let now = vectors["invitations"]["nowSeconds"].as_u64().unwrap();
     let mut accepted = 0;
     for case in cases {
         let name = text(&case["name"]);
-        let checked = check(text(&case["invite"]));
+        let checked = Invite::parse(text(&case["invite"])).and_then(|it| check_invitation(it, now));
         if case["is"] == "refuse" {
             // A loose version with a log is `not-loose` in records.json.
             let why = match text(&case["why"]) {
@@ -77,7 +78,7 @@ fn invitations_are_accepted_or_refused_as_the_vectors_say() {
         assert_eq!(serde_json::json!(relays), case["relays"], "{name}");
         accepted += 1;
     }
-    assert_eq!(accepted, 17);
+    assert_eq!(accepted, 19);
 }
 
 #[test]

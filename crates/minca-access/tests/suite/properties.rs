@@ -131,6 +131,7 @@ fn what_it_says(name: &str, value: &Value) -> Value {
     };
     match (name, value) {
         ("invite", _) => without(value, &["signature"]),
+        ("nests", Value::Null) => Value::Array(Vec::new()),
         ("grants", Value::Array(grants)) => {
             let grants = grants.iter();
             let grants = grants.map(|grant| without(grant, &["nonce", "meta"]));

@@ -23,7 +23,7 @@ fn the_lists_of_the_vectors_pass_or_fail_as_said() {
         assert_eq!(check_relays(&relays).is_ok(), passes, "{}", case["name"]);
         count += 1;
     }
-    assert_eq!(count, 19);
+    assert_eq!(count, 20);
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn the_link_of_the_protocols_example_is_read_and_written() {
 fn links_lead_to_invites_as_the_vectors_say() {
     let vectors = vectors();
     let cases = vectors["shortLinks"]["cases"].as_array().unwrap();
-    assert_eq!(cases.len(), 11);
+    assert_eq!(cases.len(), 12);
     for case in cases {
         let name = text(&case["name"]);
         let link = ShortLink::parse(text(&case["code"])).unwrap();

@@ -102,7 +102,7 @@ fn the_spaces_of_the_network_have_their_ids() {
 fn constitutions_are_good_bad_or_not_judged() {
     let cases = section("access.json", "constitutions");
     let cases = cases.as_array().unwrap();
-    assert_eq!(cases.len(), 88);
+    assert_eq!(cases.len(), 99);
     for case in cases {
         let (is, why) = match Constitution::check(read(&case["space"])) {
             Ok(_) => ("good", None),
