@@ -3,7 +3,9 @@
 
 use minca_record::constitution::{Constitution, are_nests};
 use minca_record::content_id::ContentId;
-use minca_record::definition::{DEFINITION_KEY, Rules, is_sealed_body, read_definition};
+use minca_record::definition::{
+    DEFINITION_KEY, DefinitionStatus, Rules, is_sealed_body, read_definition,
+};
 use minca_record::fork::judge_pair;
 use minca_record::json::{MESSAGE_DEPTH, Object, Value, read};
 use minca_record::links::{Link, are_links};
@@ -86,11 +88,11 @@ fn by_a_definition(definition: &Value, version: &Value) {
     };
     let tag_key = TagKey::of_public_space(SPACE);
     if let Ok(version) = Version::shape(version.clone()) {
+        let _ = DefinitionStatus::read(&version, version.body()).check(&version);
         let _ = check_final(Some(&definition), &version);
         for sight in [Sight::Blind, Sight::Public(tag_key.clone())] {
             let first = FirstVersion::from(&version);
             let _ = check_rules(&sight, Some(&definition), &version, "did:key:z", first);
-            let _ = sight.definition(&version);
         }
     }
     // As if the value were a body.

@@ -11,15 +11,15 @@ use minca_access::history::{
 use minca_access::{Event, Kind, NoEvent, Space, event_of_kept};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use minca_record::definition::{Definition, is_sealed_body};
+use minca_record::definition::{Definition, DefinitionStatus};
 use minca_record::did::{Did, Dids};
 use minca_record::json::{self, Text};
-use minca_record::rules::{FirstVersion, Sight, check_final, check_rules, has_rules};
+use minca_record::rules::{FirstVersion, Sight, check_final, check_rules};
 use minca_record::topics::TagKey;
 use minca_record::version::{Checked, Version, join};
 
 use crate::rows::StoredVersion;
-use crate::vetting::Vetted;
+use crate::vetting::{Vetted, definition_of};
 
 // Why versions are withdrawn (02 §9.4 B 5): the line of their key forks,
 const LINE_FORKED: &str = "line-forked";
@@ -86,8 +86,8 @@ pub struct Judge {
     sight: Sight,
     history: History,
     committed: BTreeMap<ContentId, Arc<Event>>,
-    /// What each definition held says, where it can be read.
-    definitions: HashMap<ContentId, Arc<Definition>>,
+    /// What each definition held says.
+    definitions: HashMap<ContentId, DefinitionStatus>,
     /// The collections that some definition gave `fixed` fields. Where it was forgotten
     /// since, a body is read for nothing.
     fixed: HashSet<Box<str>>,
@@ -118,10 +118,10 @@ impl Judge {
         access: &[StoredVersion],
     ) -> Result<Judge, CorruptAccess> {
         let mut judge = Judge {
-            sight: sight_of(Space {
-                id: constitution.id(),
-                is_private: constitution.is_private(),
-            }),
+            sight: match constitution.is_private() {
+                true => Sight::Blind,
+                false => Sight::Public(TagKey::of_public_space(constitution.id())),
+            },
             history: History::new(&constitution),
             constitution,
             committed: BTreeMap::new(),
@@ -136,7 +136,7 @@ impl Judge {
             let checked = kept(stored, &mut dids).ok_or(CorruptAccess)?;
             // One that yields no event would not have been stored.
             let event = event_of_kept(&checked, judge.space()).map_err(|_| CorruptAccess)?;
-            let definition = judge.sight.definition(&checked.version).map(Arc::new);
+            let definition = definition_of(&checked.version);
             let event = Arc::new(event);
             judge.add(&event, definition.as_ref());
             judge.keep(event, &checked.version);
@@ -152,7 +152,7 @@ impl Judge {
         }
     }
 
-    fn add(&mut self, event: &Arc<Event>, definition: Option<&Arc<Definition>>) {
+    fn add(&mut self, event: &Arc<Event>, definition: Option<&DefinitionStatus>) {
         self.history.add(Arc::clone(event));
         match &event.kind {
             Kind::Key { read_key, .. } => {
@@ -163,11 +163,13 @@ impl Judge {
             }
             _ => {}
         }
-        if let Some(definition) = definition {
-            if definition.rules.fixed.is_some() {
+        if let Some(status) = definition {
+            if let Some(definition) = status.definition()
+                && definition.rules.fixed.is_some()
+            {
                 self.fixed.insert(definition.name.clone());
             }
-            self.definitions.insert(event.id, Arc::clone(definition));
+            self.definitions.insert(event.id, status.clone());
         }
     }
 
@@ -312,8 +314,8 @@ impl Judge {
             .unwrap_or(*known)
     }
 
-    /// Whether the root was no member as its writer saw the space, which nothing that
-    /// is still to come changes.
+    /// Whether the root was no member as its writer saw the space. Only the disarming of a
+    /// stepdown can change that later.
     pub(crate) fn was_no_member(&mut self, checked: &Checked) -> bool {
         self.history.is_settled()
             && self
@@ -358,11 +360,19 @@ impl Judge {
             return Standing::Replaying;
         }
         let judgement = self.judgement(&question.vetted.checked, question.creator);
-        let standing = match self.standing_of(judgement) {
+        if !judgement.missing.is_empty() {
+            return Standing::SeenMissing(judgement.missing);
+        }
+        let version = &question.vetted.checked.version;
+        let status = self.definition_status(version);
+        if let Err(refusal) = status.check(version) {
+            return Standing::Refused(refusal.reason());
+        }
+        let standing = match self.standing_of(&judgement) {
             standing @ (Standing::Stands | Standing::Withdrawn(_)) => standing,
             other => return other,
         };
-        match self.check_definition(question) {
+        match self.check_definition(question, status.definition()) {
             Ok(()) => standing,
             Err(other) => other,
         }
@@ -376,7 +386,7 @@ impl Judge {
             root,
         } = checked;
         let by_creator = root == creator;
-        let body = self.body_of(version);
+        let body = Body::without_keys(version, self.constitution.is_private());
         let invocation =
             RecordInvocation::new(version.collection(), version.deleted(), by_creator, body);
         self.history.standing(
@@ -409,7 +419,10 @@ impl Judge {
         let checked = &vetted.checked;
         let Some(event) = &vetted.event else {
             let judgement = self.judgement(checked, creator);
+            let seen = checked.version.seen();
             return match judgement.verdict {
+                // The version may have been allowed before the stepdown was disarmed.
+                Verdict::Refused if self.history.includes_disarmed_stepdown(seen) => None,
                 Verdict::Refused => Some("not-allowed"),
                 Verdict::NotYet if !judgement.missing.is_empty() => Some("seen-missing"),
                 Verdict::NotYet | Verdict::Stands | Verdict::Withdrawn => None,
@@ -425,7 +438,7 @@ impl Judge {
         }
     }
 
-    fn standing_of(&self, judgement: Judgement) -> Standing {
+    fn standing_of(&self, judgement: &Judgement) -> Standing {
         match judgement.verdict {
             Verdict::Stands => Standing::Stands,
             Verdict::Withdrawn => Standing::Withdrawn(match judgement.step {
@@ -437,21 +450,29 @@ impl Judge {
                 _ => CHANGE_STRUCK,
             }),
             Verdict::Refused => Standing::Refused("not-allowed"),
-            Verdict::NotYet if judgement.step == Step::Standing(8) => Standing::Unsettled,
-            Verdict::NotYet => Standing::SeenMissing(judgement.missing),
+            Verdict::NotYet => Standing::Unsettled,
         }
     }
 
-    /// Steps 4 and 6–9: the rules of the definition in force.
-    fn check_definition(&mut self, question: &Question<'_>) -> Result<(), Standing> {
-        let Checked { version, root, .. } = &question.vetted.checked;
-        if !has_rules(version.collection()) {
-            return Ok(());
-        }
-        let in_force = self
+    /// The definition of a version's collection as of `at(seen)`.
+    fn definition_status(&mut self, version: &Version) -> DefinitionStatus {
+        let ids = self
             .history
-            .definition_in_force(version.collection(), version.seen());
-        let Some(definition) = in_force.and_then(|id| self.definitions.get(&id)) else {
+            .definition_candidates(version.collection(), version.seen());
+        DefinitionStatus::resolve(
+            ids.iter()
+                .filter_map(|id| self.definitions.get(id).cloned()),
+        )
+    }
+
+    /// Steps 4 and 6–9: the rules of the definition in force.
+    fn check_definition(
+        &self,
+        question: &Question<'_>,
+        definition: Option<&Definition>,
+    ) -> Result<(), Standing> {
+        let Checked { version, root, .. } = &question.vetted.checked;
+        let Some(definition) = definition else {
             return Ok(());
         };
         let refused =
@@ -472,20 +493,6 @@ impl Judge {
         )
         .map_err(refused)
     }
-
-    /// The body as this host has it (03 §2.2). In a private space what isn't sealed
-    /// anyone can read, and what is missing may have been sealed.
-    fn body_of<'a>(&self, version: &'a Version) -> Body<'a> {
-        if version.deleted() {
-            return Body::Read(None);
-        }
-        match version.body() {
-            Some(body) if self.constitution.is_private() && is_sealed_body(body) => Body::Sealed,
-            Some(body) => Body::Read(Some(body)),
-            None if self.constitution.is_private() => Body::Sealed,
-            None => Body::Stub,
-        }
-    }
 }
 
 /// A stored version as it was checked when it came.
@@ -497,12 +504,4 @@ pub(crate) fn kept(stored: &StoredVersion, dids: &mut Dids) -> Option<Checked> {
     );
     let value = json::read(&written, json::MESSAGE_DEPTH).ok()?;
     Checked::kept(Version::shape(value).ok()?, dids)
-}
-
-/// What a host can read of a space's bodies.
-pub(crate) fn sight_of(space: Space) -> Sight {
-    match space.is_private {
-        true => Sight::Blind,
-        false => Sight::Public(TagKey::of_public_space(space.id)),
-    }
 }

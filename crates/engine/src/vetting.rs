@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use minca_access::{Event, NoEvent, Space, event_of};
-use minca_record::definition::{DEFINITIONS, Definition};
+use minca_record::definition::{DEFINITIONS, DefinitionStatus};
 use minca_record::did::Did;
 use minca_record::hash::sha256;
 use minca_record::json::{Text, Value};
@@ -17,7 +17,6 @@ use minca_record::version::{
 };
 
 use crate::remembered::Remembered;
-use crate::standing::sight_of;
 
 /// Keys one vetter remembers, of some hundred bytes each.
 const KEYS: usize = 4_096;
@@ -36,8 +35,13 @@ pub struct Vetted {
     /// The access event it yields, or why none; `None` outside the access
     /// collections. Invites and fork proofs hold signatures of their own.
     pub event: Option<Result<Arc<Event>, NoEvent>>,
-    /// What it defines, in `sys.collection`, where that can be read here.
-    pub definition: Option<Arc<Definition>>,
+    /// What it defines, in `sys.collection`.
+    pub definition: Option<DefinitionStatus>,
+}
+
+/// What a version defines; `None` outside `sys.collection`.
+pub(crate) fn definition_of(version: &Version) -> Option<DefinitionStatus> {
+    (version.collection() == DEFINITIONS).then(|| DefinitionStatus::read(version, version.body()))
 }
 
 /// Checks versions, and remembers keys made ready and notes that passed: a note costs as
@@ -98,9 +102,7 @@ impl Vetter {
         let is_change = is_access_collection(&collection);
         self.notes_checked += u64::from(is_change);
         let event = is_change.then(|| event_of(&checked, space).map(Arc::new));
-        let defines = collection == DEFINITIONS;
-        let definition = defines.then(|| sight_of(space).definition(&checked.version));
-        let definition = definition.flatten().map(Arc::new);
+        let definition = definition_of(&checked.version);
         Ok(Vetted {
             checked,
             event,

@@ -13,12 +13,12 @@ use minca_access::history::{
 };
 use minca_access::{Event, NoEvent, event_of, event_of_kept};
 use minca_record::content_id::ContentId;
-use minca_record::definition::{Definition, read_definition};
+use minca_record::definition::DefinitionStatus;
 use minca_record::did::{Did, Dids};
 use minca_record::json::{Object, Value};
 use minca_record::note::UnverifiedNote;
 use minca_record::required::{ACCESS_COLLECTIONS, is_access_collection};
-use minca_record::rules::{FirstVersion, RuleRefusal, Sight, check_final, check_rules, has_rules};
+use minca_record::rules::{FirstVersion, RuleRefusal, Sight, check_final, check_rules};
 use minca_record::topics::TagKey;
 use minca_record::version::{self, ChainRefusal, Checked, Held, Missing, Version, follows};
 use thiserror::Error;
@@ -133,8 +133,15 @@ impl Gatekeeper {
                 return match (judgement.verdict, judgement.missing.first()) {
                     (Verdict::Refused, _) => Answer::Refuse(Refusal::NotAllowed),
                     (Verdict::NotYet, Some(missing)) => waits(WaitsFor::Version(*missing)),
-                    // A stub that can't be judged without its body is taken as it is.
-                    (Verdict::NotYet, None) => Answer::Take,
+                    // A stub that can't be judged without its body is stored, if its key and
+                    // collection are acceptable.
+                    (Verdict::NotYet, None) => {
+                        let status =
+                            self.definition(version.collection(), version.seen(), holdings);
+                        status
+                            .check(version)
+                            .map_or_else(|why| Answer::Refuse(why.into()), |()| Answer::Take)
+                    }
                     (Verdict::Stands | Verdict::Withdrawn, _) => {
                         match self.check_rules(version, &checked.root, holdings) {
                             Ok(()) => Answer::Take,
@@ -229,23 +236,19 @@ impl Gatekeeper {
         self.history().standing(&record, None)
     }
 
-    /// The definition in force for a collection, as a version that names `seen` is judged by it;
-    /// `None` where there is none this device can read.
+    /// The definition in force for a collection, as a version that names `seen` is judged by it.
     pub fn definition(
         &self,
         collection: &str,
         seen: &[ContentId],
         holdings: &Holdings,
-    ) -> Option<Definition> {
-        if !has_rules(collection) {
-            return None;
-        }
-        let in_force = self.history().definition_in_force(collection, seen)?;
-        let version = holdings.get(&in_force)?;
-        match self.space.open(version) {
-            Opened::Body(body) => read_definition(version.key(), &body).ok(),
-            _ => None,
-        }
+    ) -> DefinitionStatus {
+        let ids = self.history().definition_candidates(collection, seen);
+        let versions = ids.iter().filter_map(|id| holdings.get(id));
+        DefinitionStatus::resolve(versions.map(|version| match self.space.open(version) {
+            Opened::Body(body) => DefinitionStatus::read(version, Some(&body)),
+            _ => DefinitionStatus::read(version, None),
+        }))
     }
 
     /// Checks a version by the definition in force (02 §9.4 B, steps 4 and 6 to 9).
@@ -258,8 +261,9 @@ impl Gatekeeper {
         root: &Did,
         holdings: &Holdings,
     ) -> Result<(), RuleRefusal> {
-        let collection = version.collection();
-        let Some(definition) = self.definition(collection, version.seen(), holdings) else {
+        let status = self.definition(version.collection(), version.seen(), holdings);
+        status.check(version)?;
+        let Some(definition) = status.definition() else {
             return Ok(());
         };
         let sight = match self.space.is_private() {
@@ -270,8 +274,8 @@ impl Gatekeeper {
         let first = first.map_or(FirstVersion::default(), |first| {
             FirstVersion::from(&**first)
         });
-        check_final(Some(&definition), version)?;
-        check_rules(&sight, Some(&definition), version, &root.to_string(), first)
+        check_final(Some(definition), version)?;
+        check_rules(&sight, Some(definition), version, &root.to_string(), first)
     }
 
     /// Whether this device reads the space: a public one, or a private one of which it holds the

@@ -396,9 +396,7 @@ impl Space {
             return Opened::Absent;
         };
         let text = |name| body.as_object().and_then(|body| body.get(name)?.as_str());
-        let (false, Some(sealed), Some(key_id)) =
-            (!self.is_private(), text("sealed"), text("keyId"))
-        else {
+        let (Some(sealed), Some(key_id)) = (text("sealed"), text("keyId")) else {
             return Opened::Body(body.clone());
         };
         let Some(keys) = self.keys.iter().find(|keys| keys.key_id == key_id) else {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::definition::{DEFINITIONS, Definition, is_sealed_body, read_definition};
+use crate::definition::{Definition, is_sealed_body};
 use crate::json::{Text, Value};
 use crate::one_per::{OnePerKey, derived_key};
 use crate::topics::{TagKey, tags};
@@ -12,6 +12,15 @@ use crate::version::Version;
 /// The rule a version breaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleRefusal {
+    /// The key has the shape of a derived key, but no `onePer` rule derives that shape.
+    #[error(
+        "a `one:` key needs a `onePer` rule in force: with `@author` for an owned key, without it \
+         for a shared key"
+    )]
+    OnePerKey,
+    /// Concurrent definitions of the collection disagree.
+    #[error("the collection has conflicting definitions: define it again before writing to it")]
+    Contested,
     /// `final` takes no later version.
     #[error("the collection is final: it takes first versions only")]
     Final,
@@ -33,6 +42,8 @@ impl RuleRefusal {
     /// The protocol's word for it (02 §9.4).
     pub fn reason(&self) -> &'static str {
         match self {
+            RuleRefusal::OnePerKey => "one-per-key",
+            RuleRefusal::Contested => "contested",
             RuleRefusal::Final => "final",
             RuleRefusal::Tags => "tags",
             RuleRefusal::NotRetained => "not-retained",
@@ -57,16 +68,6 @@ impl Sight {
     /// too.
     pub fn body<'a>(&self, body: Option<&'a Value>) -> Option<&'a Value> {
         body.filter(|body| !body.is_null() && !is_sealed_body(body))
-    }
-
-    /// What the version of a definition says, as far as it can be read. `None`
-    /// for what counts as no definition: a delete, an invalid one, one whose
-    /// body is sealed or isn't held (02 §6.1).
-    pub fn definition(&self, version: &Version) -> Option<Definition> {
-        if version.deleted() || version.collection() != DEFINITIONS {
-            return None;
-        }
-        read_definition(version.key(), self.body(version.body())?).ok()
     }
 }
 

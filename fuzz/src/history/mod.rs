@@ -108,7 +108,7 @@ fn by_the_model(case: &Case) -> Object {
             "at within itself"
         );
         let _ = history.struck_among(&probe.seen);
-        let _ = history.definition_in_force(&probe.collection, &probe.seen);
+        let _ = history.definition_candidates(&probe.collection, &probe.seen);
         let _ = history.was_member(&probe.root, &probe.seen);
         let _ = history.is_former_member(&probe.root);
     }

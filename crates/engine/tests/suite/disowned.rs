@@ -79,3 +79,23 @@ fn an_access_change_is_disowned_where_nobody_named_its_author_or_what_it_saw_is_
     assert_eq!(says(&[&second], &second), Some("seen-missing"));
     assert_eq!(says(&[&first], &strange), Some("root-not-named"));
 }
+
+#[test]
+fn disarming_a_stepdown_does_not_disown_a_stored_record() {
+    let space = space(&[&key(1)], &[&key(2)]);
+    let [mut founder, mut member] = [1, 2].map(|number| Pen::new(key(number), &space));
+    let stepdown = founder.step_down(&[]);
+    let removal = founder.remove(&member.did, &[]);
+    let seen = [id_of(&stepdown), id_of(&removal)];
+    let record = member.write_seeing(&Draft::first("record", "one"), &seen);
+    // The cutoff spares the removal, which applies once the stepdown no longer strikes it.
+    let did = founder.did.to_string();
+    let cutoff = Object::from([(did.clone(), Object::from([("sys.remove", 0u32)]))]);
+    let mut body = Object::from([("cutoff", cutoff)]);
+    body.insert("key", did.clone());
+    let revoke_key = minca_access::keys::revoke(&did.into(), &founder.did);
+    let revoke = founder.change("sys.revoke", &revoke_key, body, &[]);
+    let changes = [&stepdown, &removal, &revoke];
+    assert_eq!(disowned(&space, &changes[..2], &record, &member.did), None);
+    assert_eq!(disowned(&space, &changes, &record, &member.did), None);
+}

@@ -2,7 +2,6 @@
 
 use minca_access::history::{Body, Judgement, Record, RecordInvocation, Step, Verdict as Came};
 use minca_record::content_id::ContentId;
-use minca_record::definition::is_sealed_body;
 use minca_record::json::Value;
 use minca_record::required::{RECORD_DELETE, RECORD_WRITE};
 use minca_record::rules::{FirstVersion, has_rules};
@@ -11,7 +10,6 @@ use minca_record::version::{Checked, Held as HeldPlace, Missing, Version, check,
 use super::change::{of_chain, told};
 use super::facts::{BodyFacts, PlaceFacts, RecordFacts, Told};
 use super::held::{Held, id_of};
-use super::rules::Rules;
 use super::step::{Ruling, Verdict, WhichStep, rule_of};
 
 impl Held {
@@ -76,12 +74,7 @@ impl Held {
     ) -> Ruling {
         let version = &checked.version;
         let by_creator = facts.by_creator.unwrap_or(false);
-        let body = match facts.body {
-            BodyFacts::Read => Body::Read(version.body()),
-            BodyFacts::None => Body::Read(None),
-            BodyFacts::Sealed => Body::Sealed,
-            BodyFacts::Missing => Body::Stub,
-        };
+        let body = Body::without_keys(version, self.constitution.is_private());
         let invocation =
             RecordInvocation::new(version.collection(), version.deleted(), by_creator, body);
         let record = Record {
@@ -102,13 +95,10 @@ impl Held {
         facts.missing = self.mentions(&judgement.missing);
         facts.withdrawn_by = judgement.by.map(|by| self.mention(&by));
         let first = first.map_or_else(FirstVersion::default, |first| (&first.version).into());
-        let rules = self.rules_of(version, first);
-        let broken = match judgement.verdict {
-            Came::Stands | Came::Withdrawn => rules.broken(&self.sight, checked, first),
-            Came::Refused | Came::NotYet => None,
+        let broken = match judgement.missing.is_empty() {
+            true => self.check_definition(checked, first, judgement.verdict, facts),
+            false => None,
         };
-        facts.definition = rules.facts;
-        facts.unchecked = rules.unchecked;
         broken.unwrap_or_else(|| self.of_judgement(&judgement))
     }
 
@@ -137,36 +127,13 @@ impl Held {
         }
     }
 
-    /// The body as a host has it: in a private space what isn't sealed anyone can read,
-    /// and what is missing may have been sealed.
     fn body_facts(&self, version: &Version) -> BodyFacts {
-        let is_private = self.constitution.is_private();
-        match version.body() {
-            _ if version.deleted() => BodyFacts::None,
-            Some(body) if is_private && is_sealed_body(body) => BodyFacts::Sealed,
-            Some(_) => BodyFacts::Read,
-            None if is_private => BodyFacts::Sealed,
-            None => BodyFacts::Missing,
+        match Body::without_keys(version, self.constitution.is_private()) {
+            Body::Read(Some(_)) => BodyFacts::Read,
+            Body::Read(None) => BodyFacts::None,
+            Body::Sealed => BodyFacts::Sealed,
+            Body::Stub => BodyFacts::Missing,
         }
-    }
-
-    fn rules_of(&mut self, version: &Version, first: FirstVersion<'_>) -> Rules {
-        if !has_rules(version.collection()) {
-            return Rules::none_asked();
-        }
-        let Ok(at) = self.history.at(version.seen(), None) else {
-            return Rules::unknown();
-        };
-        let collection = version.collection().into();
-        if let Some(contested) = at.contested.get(&collection) {
-            return Rules::contested(self.mentions(contested));
-        }
-        let Some(in_force) = at.definitions.get(&collection) else {
-            return Rules::none();
-        };
-        let definition = self.definition(&in_force.event);
-        let event = self.mention(&in_force.event);
-        Rules::in_force(event, definition, &self.sight, version, first)
     }
 }
 

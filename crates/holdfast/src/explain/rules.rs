@@ -1,12 +1,13 @@
 //! The rules of the definition in force (02 §7, §9.4 B steps 4 and 6 to 9), as a host
 //! judges them.
 
+use minca_access::history;
 use minca_record::content_id::ContentId;
-use minca_record::definition::Definition;
-use minca_record::rules::{FirstVersion, RuleRefusal, Sight, check_final, check_rules};
+use minca_record::definition::{Definition, DefinitionStatus};
+use minca_record::rules::{FirstVersion, RuleRefusal, Sight, check_final, check_rules, has_rules};
 use minca_record::version::{Checked, Version};
 
-use super::facts::{DefinitionFacts, Mention};
+use super::facts::{DefinitionFacts, RecordFacts};
 use super::held::{Access, Held};
 use super::step::{Ruling, Verdict, WhichStep};
 
@@ -15,86 +16,77 @@ const TAGS: &str = "tags";
 const ONE_PER: &str = "onePer";
 const FIXED: &str = "fixed";
 
-/// What a version's collection asks of it.
-pub(super) struct Rules {
-    pub(super) facts: Option<DefinitionFacts>,
-    /// Rules that can't be checked here, by name.
-    pub(super) unchecked: Vec<&'static str>,
-    definition: Option<Definition>,
-}
-
-impl Rules {
-    fn of(facts: Option<DefinitionFacts>) -> Rules {
-        Rules {
-            facts,
-            unchecked: Vec::new(),
-            definition: None,
-        }
-    }
-
-    /// In `sys.*`.
-    pub(super) fn none_asked() -> Rules {
-        Rules::of(Some(DefinitionFacts::NotAsked))
-    }
-
-    /// No definition is in force.
-    pub(super) fn none() -> Rules {
-        Rules::of(Some(DefinitionFacts::None))
-    }
-
-    /// What the version's writer saw isn't known.
-    pub(super) fn unknown() -> Rules {
-        Rules::of(None)
-    }
-
-    pub(super) fn contested(events: Vec<Mention>) -> Rules {
-        Rules::of(Some(DefinitionFacts::Contested(events)))
-    }
-
-    pub(super) fn in_force(
-        event: Mention,
-        definition: Option<Definition>,
-        sight: &Sight,
-        version: &Version,
-        first: FirstVersion<'_>,
-    ) -> Rules {
-        let rules = definition.as_ref().map(names);
-        let unchecked = definition.as_ref();
-        let unchecked =
-            unchecked.map_or_else(Vec::new, |it| unchecked_of(it, sight, version, first));
-        Rules {
-            facts: Some(DefinitionFacts::InForce { event, rules }),
-            unchecked,
-            definition,
-        }
-    }
-
-    /// The first rule the version breaks.
-    pub(super) fn broken(
-        &self,
-        sight: &Sight,
+impl Held {
+    /// Adds the version's definition to `facts`, and returns the first rule that the version
+    /// breaks. `verdict` is the access history's.
+    pub(super) fn check_definition(
+        &mut self,
         checked: &Checked,
         first: FirstVersion<'_>,
+        verdict: history::Verdict,
+        facts: &mut RecordFacts,
     ) -> Option<Ruling> {
-        let definition = self.definition.as_ref();
         let version = &checked.version;
-        let root = checked.root.to_string();
-        let broken = check_final(definition, version)
-            .and_then(|()| check_rules(sight, definition, version, &root, first))
-            .err()?;
+        let ids = self
+            .history
+            .definition_candidates(version.collection(), version.seen());
+        let status = DefinitionStatus::resolve(ids.iter().map(|id| self.definition(id)));
+        let definition = status.definition();
+        let in_force = ids.iter().find(|id| self.definition(id) == status);
+        facts.definition = Some(match (&status, in_force) {
+            (DefinitionStatus::Contested, _) => DefinitionFacts::Contested(self.mentions(&ids)),
+            _ if !has_rules(version.collection()) => DefinitionFacts::NotAsked,
+            (_, None) => DefinitionFacts::None,
+            (_, Some(id)) => DefinitionFacts::InForce {
+                event: self.mention(id),
+                rules: definition.map(names),
+            },
+        });
+        if let Some(definition) = definition {
+            facts.unchecked = unchecked_of(definition, &self.sight, version, first);
+        }
+        let check = || {
+            status.check(version)?;
+            if matches!(
+                verdict,
+                history::Verdict::Refused | history::Verdict::NotYet
+            ) {
+                return Ok(());
+            }
+            check_final(definition, version)?;
+            check_rules(
+                &self.sight,
+                definition,
+                version,
+                &checked.root.to_string(),
+                first,
+            )
+        };
+        let broken = check().err()?;
         let step = match broken {
-            RuleRefusal::Final => "5.2.9",
+            RuleRefusal::OnePerKey => WhichStep::of_02("4.1"),
+            RuleRefusal::Contested => WhichStep::of_02("6.3"),
+            RuleRefusal::Final => WhichStep::of_03("5.2.9"),
             RuleRefusal::Tags
             | RuleRefusal::NotRetained
             | RuleRefusal::OnePer
-            | RuleRefusal::Fixed => "5.2.11",
+            | RuleRefusal::Fixed => WhichStep::of_03("5.2.11"),
         };
         Some(Ruling {
             verdict: Verdict::Refused,
-            step: WhichStep::of_03(step),
+            step,
             reason: Some(broken.reason()),
             rule: broken.to_string(),
         })
+    }
+
+    fn definition(&self, event: &ContentId) -> DefinitionStatus {
+        match self.access.get(event) {
+            Some(Access::Event(both)) => {
+                DefinitionStatus::read(&both.0.version, both.0.version.body())
+            }
+            _ => DefinitionStatus::Absent,
+        }
     }
 }
 
@@ -145,14 +137,4 @@ fn unchecked_of(
         .into_iter()
         .filter(|(is_unchecked, _)| *is_unchecked);
     unchecked.map(|(_, name)| name).collect()
-}
-
-impl Held {
-    /// What a definition's version says, as far as a host of the space reads it.
-    pub(super) fn definition(&self, event: &ContentId) -> Option<Definition> {
-        match self.access.get(event) {
-            Some(Access::Event(both)) => self.sight.definition(&both.0.version),
-            _ => None,
-        }
-    }
 }

@@ -345,7 +345,7 @@ fn definition_lines(definition: &DefinitionFacts, out: &mut Lines) {
         DefinitionFacts::NotAsked => out.line(0, "No rules apply in sys.*"),
         DefinitionFacts::None => out.line(0, "No definition is in force, so there are no rules"),
         DefinitionFacts::Contested(rivals) => {
-            out.line(0, "The definition is contested, so there are no rules:");
+            out.line(0, "The definition is contested, so every write is refused:");
             for rival in rivals {
                 out.line(1, &mention_words(rival));
             }
@@ -354,7 +354,10 @@ fn definition_lines(definition: &DefinitionFacts, out: &mut Lines) {
             out.line(0, "The definition in force:");
             out.line(1, &mention_words(event));
             match rules.as_deref() {
-                None => out.line(1, "it can't be read here, so its rules aren't known"),
+                None => out.line(
+                    1,
+                    "it is invalid or can't be read here: no rules are checked",
+                ),
                 Some([]) => out.line(1, "it has no rules"),
                 Some(rules) => out.line(1, &format!("its rules: {}", rules.join(", "))),
             }

@@ -330,9 +330,9 @@ impl Replica {
         let heads = self.heads(&write.collection);
         let gatekeeper = self.sync.gatekeeper();
         let seen = write.seen.as_ref().unwrap_or(&heads);
-        let definition = gatekeeper.definition(&write.collection, seen, &self.holdings);
+        let status = gatekeeper.definition(&write.collection, seen, &self.holdings);
         let (mut derived, mut tags) = (None, Vec::new());
-        if let Some(definition) = &definition {
+        if let Some(definition) = status.definition() {
             derived = rules::one_per_key(gatekeeper.space(), definition, &write, &root)?;
             tags = rules::tags_due(gatekeeper.space(), definition, &write)?;
         }

@@ -149,3 +149,37 @@ fn what_breaks_the_rules_of_a_definition_is_dropped() {
     assert!(events.contains(&dropped));
     assert!(!founder.holdings().holds(&untagged.id()));
 }
+
+#[test]
+fn a_shared_key_needs_a_one_per_rule() {
+    let [mut founder, _] = founder_and_editor(Visibility::Private);
+    let write = Write {
+        collection: NOTES.to_owned(),
+        key: Some(format!("one:{}", "a".repeat(40))),
+        body: Some("text".into()),
+        ..Write::default()
+    };
+    let refused = founder.write(write, at(20)).unwrap_err();
+    assert!(matches!(refused, WriteError::Rule(RuleRefusal::OnePerKey)));
+}
+
+#[test]
+fn sealed_rival_definitions_are_compared_by_their_plaintext() {
+    for (topic, is_contested) in [("about", false), ("other", true)] {
+        let [mut founder, mut editor] = founder_and_editor(Visibility::Private);
+        for (by, topic) in [(&mut founder, "about"), (&mut editor, topic)] {
+            let members = Object::from([("topics", vec![Value::from(topic)])]);
+            make(
+                by,
+                access::define_collection(definition("app.tagged", members)),
+            );
+        }
+        meet(&mut founder, &mut editor);
+        let body = Object::from([("about", "lunch")]);
+        match founder.create("app.tagged", body.into(), at(20)) {
+            Ok(version) => assert!(!is_contested && version.tags().count() == 1),
+            Err(WriteError::Rule(RuleRefusal::Contested)) => assert!(is_contested),
+            Err(other) => panic!("{other}"),
+        }
+    }
+}

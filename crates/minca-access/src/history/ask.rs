@@ -11,22 +11,30 @@ use super::view::{DefinitionState, View};
 use super::{History, Index};
 
 impl History {
-    /// The definition in force for a collection as of `at(seen)` (03 §5.2 step 9):
-    /// `None` where there is none, it is contested, or `seen` names what isn't placed.
-    pub fn definition_in_force(
+    /// A collection's definition as of `at(seen)` (03 §5.2 step 9): the change in force, or the
+    /// rivals sorted by id if it is contested. Empty if there is none or `seen` is not placed.
+    pub fn definition_candidates(
         &mut self,
         collection: &str,
         seen: &[ContentId],
-    ) -> Option<ContentId> {
+    ) -> Vec<ContentId> {
         self.settle();
-        let name = self.arena.names.known(&Text::from(collection))?;
-        self.arena.definition_at.get(name)?;
-        let heads = heads_of(&self.arena, seen).ok()?;
+        let name = self.arena.names.known(&Text::from(collection));
+        let Some(key) = name.and_then(|name| self.arena.definition_at.get(name).copied()) else {
+            return Vec::new();
+        };
+        let Ok(heads) = heads_of(&self.arena, seen) else {
+            return Vec::new();
+        };
         let seen = self.seen(&heads);
         let at = seen.at(&self.arena, &self.whole);
-        match at.definition(name, &mut self.work) {
-            DefinitionState::InForce { event, .. } => Some(*self.arena.id(event)),
-            DefinitionState::None | DefinitionState::Contested(_) => None,
+        match at.definition_at(key, &mut self.work) {
+            DefinitionState::None => Vec::new(),
+            DefinitionState::InForce { event, .. } => vec![*self.arena.id(event)],
+            DefinitionState::Contested(rivals) => {
+                self.work.spent += rivals.len() as u64;
+                self.sorted_ids(rivals)
+            }
         }
     }
 

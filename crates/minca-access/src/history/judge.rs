@@ -6,9 +6,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
+use minca_record::definition::is_sealed_body;
 use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
 use minca_record::required::{RECORD_DELETE, RECORD_WRITE};
+use minca_record::version::Version;
 
 use super::arena::Change;
 use super::bit_set::BitSet;
@@ -57,6 +59,20 @@ pub enum Body<'a> {
     Sealed,
     /// Nothing, as the version came as a stub to a peer that reads the space.
     Stub,
+}
+
+impl<'a> Body<'a> {
+    /// A version's body at a peer that holds no space key (03 §2.2). A sealed body is unreadable
+    /// in a public space too, and a stub in a private space is assumed to be sealed.
+    pub fn without_keys(version: &'a Version, is_private: bool) -> Body<'a> {
+        match version.body() {
+            _ if version.deleted() => Body::Read(None),
+            Some(body) if is_sealed_body(body) => Body::Sealed,
+            Some(body) => Body::Read(Some(body)),
+            None if is_private => Body::Sealed,
+            None => Body::Stub,
+        }
+    }
 }
 
 impl<'a> RecordInvocation<'a> {

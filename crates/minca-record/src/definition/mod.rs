@@ -2,8 +2,10 @@
 
 mod rules;
 mod schema;
+mod status;
 
 pub use rules::{KeyPart, Rules};
+pub use status::DefinitionStatus;
 
 use crate::json::{Object, Value};
 use crate::links::is_rel;

@@ -6,7 +6,7 @@
 use crate::support::{list, read, section, string};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use minca_record::definition::{DEFINITION_KEY, DEFINITIONS, Definition};
+use minca_record::definition::{DEFINITION_KEY, DEFINITIONS, DefinitionStatus};
 use minca_record::fork::{LineProof, judge_pair};
 use minca_record::json::Text;
 use minca_record::required::is_access_collection;
@@ -57,10 +57,11 @@ impl Host {
     }
 
     /// The definition of the version's collection that it saw, if one counts.
-    fn definition(&self, version: &Version) -> Option<Definition> {
+    fn definition(&self, version: &Version) -> DefinitionStatus {
+        let key = format!("{DEFINITION_KEY}{}", version.collection());
         let seen = version.seen().iter().filter_map(|id| self.held(*id));
-        let mut definitions = seen.filter_map(|held| self.sight().definition(held));
-        definitions.find(|definition| *definition.name == *version.collection())
+        let candidates = seen.filter(|held| held.key() == key);
+        DefinitionStatus::resolve(candidates.map(|held| DefinitionStatus::read(held, held.body())))
     }
 
     fn proofs(&self) -> impl Iterator<Item = LineProof> {
@@ -129,8 +130,9 @@ impl Host {
         if !self.is_member(&root) {
             return refused("not-allowed");
         }
-        let definition = self.definition(version);
-        if let Err(refusal) = check_final(definition.as_ref(), version) {
+        let status = self.definition(version);
+        let definition = status.definition();
+        if let Err(refusal) = status.check(version).and(check_final(definition, version)) {
             return refused(refusal.reason());
         }
         let on_its_line = |proof: &LineProof| {
@@ -145,7 +147,7 @@ impl Host {
         };
         let first = version.genesis().and_then(|genesis| self.held(genesis));
         let first = first.map(FirstVersion::from).unwrap_or_default();
-        match check_rules(&self.sight(), definition.as_ref(), version, &root, first) {
+        match check_rules(&self.sight(), definition, version, &root, first) {
             Ok(()) => standing,
             Err(refusal) => refused(refusal.reason()),
         }
@@ -185,10 +187,6 @@ fn every_arriving_version_gets_its_answer() {
     assert_eq!(cases.len(), 239);
     let mut wrong = Vec::new();
     for case in cases {
-        // These need the access replay, so the engine's tests cover them.
-        if case["reason"] == "one-per-key" || string(case, "name").contains("rival") {
-            continue;
-        }
         let host = Host {
             space: match string(case, "space") {
                 "public" => public.clone(),

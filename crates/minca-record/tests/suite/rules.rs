@@ -2,7 +2,7 @@
 
 use crate::support::{read, section, string};
 use minca_record::content_id::ContentId;
-use minca_record::definition::{Definition, read_definition};
+use minca_record::definition::{Definition, DefinitionStatus, read_definition};
 use minca_record::rules::{FirstVersion, RuleRefusal, Sight, check_final, check_rules};
 use minca_record::topics::TagKey;
 use minca_record::version::Version;
@@ -190,35 +190,42 @@ fn rules_apply_to_no_reserved_collection_and_without_a_definition_to_none() {
 }
 
 #[test]
-fn a_definition_counts_when_it_can_be_read() {
-    let defines = |changes: &[(&str, Value)]| {
+fn definitions_are_valid_absent_unreadable_or_contested() {
+    let status = |changes: &[(&str, Value)]| {
         let mut all = vec![
             ("collection", json!("sys.collection")),
             ("key", json!("collection:app.a")),
             ("body", json!({"name": "app.a", "version": 1, "schema": {}})),
         ];
         all.extend_from_slice(changes);
-        version(&all)
+        let version = version(&all);
+        DefinitionStatus::read(&version, version.body())
     };
-    let counts =
-        |sight: &Sight, changes: &[(&str, Value)]| sight.definition(&defines(changes)).is_some();
-    for sight in [public(), Sight::Blind] {
-        assert!(counts(&sight, &[]));
-        assert!(!counts(&sight, &[("body", "absent".into())]));
-        assert!(!counts(&sight, &[("body", sealed())]));
-        assert!(!counts(&sight, &[("key", json!("collection:app.b"))]));
-        assert!(!counts(&sight, &[("collection", json!("app.a"))]));
-        let delete = [
-            ("deleted", json!(true)),
-            ("body", "absent".into()),
-            ("bodyHash", "absent".into()),
-        ];
-        assert!(!counts(&sight, &delete));
-    }
+    let valid = status(&[]);
+    assert!(valid.definition().is_some());
+    assert_eq!(
+        status(&[("key", json!("collection:app.b"))]),
+        DefinitionStatus::Absent
+    );
+    let delete = status(&[
+        ("deleted", json!(true)),
+        ("body", "absent".into()),
+        ("bodyHash", "absent".into()),
+    ]);
+    assert_eq!(delete, DefinitionStatus::Absent);
+    assert_eq!(
+        DefinitionStatus::resolve([valid.clone(), delete.clone()]),
+        DefinitionStatus::Contested
+    );
     // `sealed` and `keyId` make a body unreadable whatever else it has.
     let both = json!({"name": "app.a", "version": 1, "schema": {}, "sealed": "AQ", "keyId": "x"});
-    assert!(!counts(&public(), &[("body", both.clone())]));
-    assert!(!counts(&Sight::Blind, &[("body", both)]));
+    for body in ["absent".into(), json!(null), sealed(), both] {
+        let rivals = [valid.clone(), delete.clone(), status(&[("body", body)])];
+        assert_eq!(
+            DefinitionStatus::resolve(rivals),
+            DefinitionStatus::Unreadable
+        );
+    }
 }
 
 #[test]

@@ -257,7 +257,16 @@ fn first_versions_under_one_per_are_retained_and_at_the_derived_key() {
         &body,
         &[],
     );
-    let there = story.write(ALICE, &[defined], Write { key, ..kept });
+    let mut undefined = Story::public();
+    let write = Write { key, ..kept };
+    let id = undefined.write(ALICE, &[], write.clone());
+    assert_ruled(
+        &undefined.tell(id),
+        "refused",
+        "02 §4.1",
+        Some("one-per-key"),
+    );
+    let there = story.write(ALICE, &[defined], write);
     assert_ruled(&story.tell(there), "stands", "03 §5.1.6", None);
 }
 
@@ -299,7 +308,7 @@ fn a_definition_nobody_here_can_read_gives_no_rules_and_says_so() {
 }
 
 #[test]
-fn a_contested_definition_gives_no_rules_and_names_its_rivals() {
+fn a_contested_definition_refuses_writes_and_names_its_rivals() {
     let mut story = Story::public();
     let one = story.define(ALICE, &[], r#","rules":{"final":true}"#);
     let other = story.draft(
@@ -315,7 +324,7 @@ fn a_contested_definition_gives_no_rules_and_names_its_rivals() {
     let other = story.keep((AMY, 0), other);
     let id = story.write(ALICE, &[one, other], note());
     let told = story.tell(id);
-    assert_ruled(&told, "stands", "03 §5.1.6", None);
+    assert_ruled(&told, "refused", "02 §6.3", Some("contested"));
     let Some(DefinitionFacts::Contested(rivals)) = &facts(&told).definition else {
         panic!("the definition is contested");
     };
