@@ -145,3 +145,13 @@ CREATE TABLE records (
     key     text COLLATE "C" NOT NULL,
     PRIMARY KEY (space, key)
 ) WITH (fillfactor = 80);
+
+-- Versions that arrived before a dependency. They are not acknowledged, summed, served or backed up.
+-- `metadata` is JSON (store/src/waiting.rs); `version` is the version's canonical JSON.
+CREATE TABLE waiting (
+    space    bigint NOT NULL,
+    id       bytea NOT NULL,
+    metadata bytea NOT NULL,
+    version  bytea,
+    PRIMARY KEY (space, id)
+);

@@ -121,3 +121,13 @@ CREATE TABLE records (
     first   INTEGER REFERENCES versions,
     PRIMARY KEY (space, key)
 ) STRICT, WITHOUT ROWID;
+
+-- Versions that arrived before a dependency. They are not acknowledged, summed, served or backed up.
+-- `metadata` is JSON (store/src/waiting.rs); `version` is the version's canonical JSON.
+CREATE TABLE waiting (
+    space    INTEGER NOT NULL REFERENCES spaces,
+    id       BLOB NOT NULL,
+    metadata BLOB NOT NULL,
+    version  BLOB,
+    PRIMARY KEY (space, id)
+) STRICT;

@@ -15,6 +15,7 @@ mod kit;
 mod lapsing;
 mod loading;
 mod local_hosting;
+mod long_histories;
 mod meeting;
 mod members;
 mod operator;

@@ -10,8 +10,8 @@ use minca_sync::message::{
 use minca_sync::negentropy::{FrameLimit, Responder, ResponderStep};
 
 use crate::Engine;
-use crate::engine::ReadFor;
 use crate::event::{Count, JobId, Millis, PeerId, StoreFailure};
+use crate::reads::ReadFor;
 use crate::rows::StoredVersion;
 
 /// The first Negentropy message of a peer with no items: an empty id list up to infinity (05 §3.4).
@@ -132,11 +132,7 @@ impl Engine {
                 self.set_answering(peer, false);
             }
             ReadFor::Offer { peer, ids } => self.offer(peer, ids, &versions),
-            ReadFor::Judging
-            | ReadFor::Runs { .. }
-            | ReadFor::Items { .. }
-            | ReadFor::Grouping { .. }
-            | ReadFor::Bytes => {}
+            _ => {}
         }
     }
 

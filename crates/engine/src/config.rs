@@ -130,10 +130,8 @@ pub struct EngineConfig {
     pub hello_interval: Millis,
     /// Malformed messages taken before the socket is closed (04 §7.2).
     pub malformed_messages: u32,
-    /// Versions waiting per peer, by number and by canonical bytes (08 §17.2).
-    pub waiting_per_peer: WaitingLimit,
-    /// Versions waiting per space.
-    pub waiting_per_space: WaitingLimit,
+    /// Bytes of versions that may wait for their dependencies, including index overhead.
+    pub waiting_bytes: usize,
     /// Refusals remembered per space (08 §17.2).
     pub refusals: usize,
     /// Runs of items read from the store at once. What one message takes is read whole,
@@ -147,13 +145,6 @@ pub struct EngineConfig {
     pub retry_first: Millis,
     /// … up to this long.
     pub retry_most: Millis,
-}
-
-/// A bound on versions that wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WaitingLimit {
-    pub versions: usize,
-    pub bytes: usize,
 }
 
 impl EngineConfig {
@@ -193,7 +184,7 @@ impl Default for EngineConfig {
             file_bytes_ahead: 16 << 10,
             ids_per_peer: 131_072,
             hellos_per_minute: 1_200,
-            sessions_per_minute: 1_000,
+            sessions_per_minute: 10_000,
             work_per_minute: 6_000_000,
             micros_per_round: 80,
             bytes_per_micro: 250,
@@ -206,10 +197,10 @@ impl Default for EngineConfig {
             micros_per_note: 170,
             file_bytes_per_micro: 350,
             charged_of_turns: 5,
-            wants_per_minute: 600,
+            wants_per_minute: 10_000,
             file_wants_per_minute: 2_000,
             whos_per_minute: 4,
-            answer_bytes: 4 << 20,
+            answer_bytes: 1 << 20,
             offer_bytes: 1 << 20,
             unsent_bytes: 8 << 20,
             takes_per_peer: 8,
@@ -226,14 +217,7 @@ impl Default for EngineConfig {
             level_hello_every: 5_000,
             hello_interval: 300_000,
             malformed_messages: 100,
-            waiting_per_peer: WaitingLimit {
-                versions: 1_000,
-                bytes: 16 << 20,
-            },
-            waiting_per_space: WaitingLimit {
-                versions: 4_000,
-                bytes: 64 << 20,
-            },
+            waiting_bytes: 512 << 20,
             refusals: 10_000,
             runs_per_read: 64,
             items_bytes: 16 << 20,

@@ -10,12 +10,12 @@ use minca_record::json::Value;
 use minca_record::version::Refusal;
 use minca_sync::close::Close;
 use minca_sync::envelope::write_who;
-use minca_sync::message::{Holds, Message, RequestId, Says, arrange};
+use minca_sync::message::{Holds, Message, Says, arrange};
 
 use crate::Engine;
 use crate::allowance::{Allowances, Payer, WORK};
 use crate::event::{Answer, Count, Effect, JobId, Lane, Millis, PeerId, PeerMessage};
-use crate::intake::{claimed_id, claims_a_change, is_a_change};
+use crate::intake::{claims_a_change, is_a_change};
 use crate::peer::Peer;
 use crate::rate::Over;
 use crate::vetting::Vetted;
@@ -88,7 +88,7 @@ impl Engine {
         self.fetching.giver_came(id, now);
         self.serve_files(id, now);
         self.begin_sessions(id, now);
-        self.ask_more(id, now);
+        self.send_wants(id, now);
         self.offer_more(id, now);
         self.complete_requests(id);
         self.say_if_level(id, now);
@@ -123,6 +123,10 @@ impl Engine {
             }
             PeerMessage::Sync(Message::WantFile(_)) => {
                 under_way == 0 && peer.serving.len() < self.config.file_wants_waiting
+            }
+            // Comparing now would make the peer resend versions that are about to be stored.
+            PeerMessage::Sync(Message::Hello(_) | Message::Reconcile(_)) => {
+                under_way == 0 && !(peer.sent_waiting && self.waiting.is_draining())
             }
             _ => under_way == 0,
         };
@@ -174,9 +178,11 @@ impl Engine {
     fn said(&mut self, id: PeerId, message: PeerMessage, bytes: usize, now: Millis) {
         match message {
             PeerMessage::Sync(Message::Versions(message)) => {
-                let versions = match message.id {
-                    Some(request) => self.asked_for(id, request, message.versions),
-                    None => message.versions,
+                let versions = match (message.id, self.peers.get_mut(&id)) {
+                    (Some(request), Some(peer)) => {
+                        peer.wants.answered(request, message.versions, now)
+                    }
+                    _ => message.versions,
                 };
                 self.take_in(id, versions, Lane::Bulk, bytes, now);
                 return;
@@ -240,42 +246,42 @@ impl Engine {
         }
     }
 
-    /// Of an answer to a `want`, the versions that were asked for. What is still
-    /// lacking is asked for again while answers bring something.
-    fn asked_for(&mut self, id: PeerId, request: RequestId, versions: Vec<Value>) -> Vec<Value> {
-        let Some(peer) = self.peers.get_mut(&id) else {
-            return Vec::new();
-        };
-        let Some(mut want) = peer.asks.answered(request) else {
-            return Vec::new();
-        };
-        let mut brought = Vec::with_capacity(versions.len());
-        for version in versions {
-            if claimed_id(&version).is_some_and(|id| want.ids.remove(&id)) {
-                brought.push(version);
+    /// Ingests the versions that a disconnected peer had already sent: a client counts a write as
+    /// kept once it is sent, and may then exit (05 §9). The work limit still applies.
+    pub(crate) fn drain_inbox(&mut self, id: PeerId, now: Millis) {
+        let payer = self.payer(id);
+        while self.allowances.free_at(&payer) <= now
+            && self.intake.bytes <= self.config.intake_bytes
+            && let Some(peer) = self.peers.get_mut(&id)
+            && let Some((message, bytes)) = peer.inbox.pop_front()
+        {
+            if matches!(
+                message,
+                PeerMessage::Sync(Message::Versions(_) | Message::PushUpdate(_))
+            ) {
+                self.said(id, message, bytes, now);
             }
         }
-        if !brought.is_empty() {
-            let collection = want.collection;
-            for lacking in want
-                .order
-                .into_iter()
-                .rev()
-                .filter(|id| want.ids.contains(id))
-            {
-                peer.asks.ask(lacking, &collection, true);
-            }
-        }
-        brought
     }
 
-    /// Sends a message's versions to be checked: in this lane, unless all of them are
-    /// changes.
+    /// Orders a message's versions and ingests those that the space accepts.
     fn take_in(&mut self, id: PeerId, versions: Vec<Value>, lane: Lane, bytes: usize, now: Millis) {
         let versions = self.taken_in(id, arrange(versions, &Holds::All));
         let versions: Vec<Value> = versions.into_iter().map(Value::Object).collect();
+        self.verify(id, versions, lane, bytes, now);
+    }
+
+    /// Submits versions for validation in `lane`, or with priority if all are access changes.
+    pub(crate) fn verify(
+        &mut self,
+        id: PeerId,
+        versions: Vec<Value>,
+        lane: Lane,
+        bytes: usize,
+        now: Millis,
+    ) {
         let did: Option<Did> = match id {
-            PeerId::BUCKET => Some(self.node),
+            PeerId::BUCKET | PeerId::WAITING => Some(self.node),
             id => self.peers.get(&id).map(|peer| peer.did),
         };
         let Some(did) = did.filter(|_| !versions.is_empty()) else {
@@ -304,7 +310,7 @@ impl Engine {
             party: payer.party,
             peer: id,
             lane,
-            in_carry_space: self.taking.is_carry_space() && id != PeerId::BUCKET,
+            in_carry_space: self.taking.is_carry_space() && self.peers.contains_key(&id),
             versions,
             micros,
         });
@@ -316,7 +322,7 @@ impl Engine {
         outcomes: Vec<Result<Vetted, Refusal>>,
         notes: u64,
     ) {
-        let Some(verified) = self.intake.verified(job, outcomes) else {
+        let Some(verified) = self.intake.verified(job, outcomes, &self.waiting) else {
             return;
         };
         self.checked(verified.peer, notes * self.config.micros_per_note);
@@ -324,7 +330,7 @@ impl Engine {
             self.count(Count::Answer(Answer::Refused));
             self.count(Count::Refused(refusal.reason()));
             if let Some(id) = claimed {
-                self.remember_refused(verified.did, id);
+                self.remember_refused(verified.did, id, refusal.reason());
             }
         }
         for take in self.intake.line_up(verified.peer) {

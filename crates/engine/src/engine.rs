@@ -7,14 +7,14 @@ use bytes::Bytes;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::envelope::write_sync;
-use minca_sync::message::{Message, RequestId, Want};
+use minca_sync::message::{Message, RequestId};
 use minca_sync::sum::Sum;
 
 use crate::allowance::{Allowances, Payer};
 use crate::backoff::Backoff;
 use crate::collections::Collections;
 use crate::config::EngineConfig;
-use crate::event::{Count, Effect, Event, JobId, Millis, PeerId, PeerMessage, StoreFailure};
+use crate::event::{Count, Effect, Event, JobId, Millis, PeerId, PeerMessage};
 use crate::files::{Fetching, Withheld};
 use crate::intake::{Intake, TakeId};
 use crate::item_sets::ItemSets;
@@ -23,11 +23,12 @@ use crate::loading::Turn;
 use crate::party::PeerTurns;
 use crate::peer::Peer;
 use crate::presence::Presence;
+use crate::reads::ReadFor;
 use crate::refusals::Refusals;
 use crate::rows::{Found, Terms};
 use crate::standing::Judge;
 use crate::taking::Taking;
-use crate::waiting::Waiting;
+use crate::waiting::{self, WaitingSet};
 
 /// One open space. See the crate's documentation.
 #[derive(Debug)]
@@ -54,7 +55,12 @@ pub struct Engine {
     pub(crate) intake: Intake,
     pub(crate) fetching: Fetching,
     pub(crate) withheld: Withheld,
-    pub(crate) waiting: Waiting,
+    pub(crate) waiting: WaitingSet,
+    /// Ids per `want` that a new connection starts with.
+    want_size: usize,
+    /// Sizes of ingested bucket batches. They are reported once the versions they unblocked are
+    /// stored, since the driver then checks its progress.
+    bucket_batches: Vec<usize>,
     pub(crate) refusals: Refusals,
     /// What a read under way is for.
     pub(crate) reads: HashMap<JobId, ReadFor>,
@@ -107,39 +113,6 @@ pub struct Engine {
 /// After a live push, the next is expected for so long.
 const LIVE_LASTS: Millis = 1_000;
 
-/// What a read is for.
-#[derive(Debug)]
-pub(crate) enum ReadFor {
-    /// Rows that candidates name.
-    Judging,
-    /// The runs of collections.
-    Runs { collections: Vec<String> },
-    /// Some of a collection's items.
-    Items { collection: String },
-    /// Versions a peer asked for.
-    Want { peer: PeerId, want: Want },
-    /// The records of versions a peer lacks.
-    Grouping { peer: PeerId, ids: Vec<ContentId> },
-    /// Versions a peer lacks.
-    Offer { peer: PeerId, ids: Vec<ContentId> },
-    /// How many bytes of versions there are.
-    Bytes,
-}
-
-impl ReadFor {
-    /// Whom it is for, if for one peer.
-    pub(crate) fn peer(&self) -> Option<PeerId> {
-        match self {
-            ReadFor::Judging | ReadFor::Runs { .. } | ReadFor::Items { .. } | ReadFor::Bytes => {
-                None
-            }
-            ReadFor::Want { peer, .. }
-            | ReadFor::Grouping { peer, .. }
-            | ReadFor::Offer { peer, .. } => Some(*peer),
-        }
-    }
-}
-
 impl Engine {
     /// Opens a space at a host: `node` is the host's DID, `sums` the count and sum of
     /// every collection stored, `judge` who says what stands, by the access versions
@@ -168,7 +141,9 @@ impl Engine {
             intake: Intake::new(),
             fetching: Fetching::default(),
             withheld: Withheld::default(),
-            waiting: Waiting::new(config.waiting_per_peer, config.waiting_per_space),
+            waiting: waiting::for_space(config.waiting_bytes, terms.takes, read_key.is_some()),
+            want_size: config.ids_per_request,
+            bucket_batches: Vec::new(),
             refusals: Refusals::new(config.refusals),
             reads: HashMap::new(),
             came: VecDeque::new(),
@@ -205,7 +180,7 @@ impl Engine {
         self.allowances.passed(now);
         match event {
             Event::PeerJoined { peer, did, address } => self.peer_joined(peer, did, address, now),
-            Event::PeerLeft { peer } => self.peer_left(peer),
+            Event::PeerLeft { peer } => self.peer_left(peer, now),
             Event::Message {
                 peer,
                 message,
@@ -291,15 +266,12 @@ impl Engine {
         peers.filter_map(|peer| peer.next_wake(&self.config)).min()
     }
 
-    /// Whether nothing is under way and no peer is here: it may be closed and
-    /// nothing is lost but what waits, which is found again in a later round.
+    /// Whether nothing is under way and no peer is here, so the space can be closed.
     pub fn is_idle(&self) -> bool {
-        self.peers.is_empty() && self.intake.is_idle() && !self.fetching.is_keeping()
-    }
-
-    /// Versions waiting for what they follow, and their canonical bytes.
-    pub fn waiting(&self) -> (usize, usize) {
-        (self.waiting.len(), self.waiting.bytes())
+        self.peers.is_empty()
+            && self.intake.is_idle()
+            && self.waiting.is_idle()
+            && !self.fetching.is_keeping()
     }
 
     /// Ids noted of all peers: found in sessions, to be asked for, to be sent.
@@ -340,6 +312,12 @@ impl Engine {
                 break;
             }
         }
+        if !self.waiting.is_draining() {
+            let peer = PeerId::BUCKET;
+            let batches = self.bucket_batches.drain(..);
+            self.effects
+                .extend(batches.map(|bytes| Effect::Handled { peer, bytes }));
+        }
         self.read_for_sessions();
         self.fetch_files(now);
         self.read_withheld(now);
@@ -376,7 +354,7 @@ impl Engine {
     fn peer_joined(&mut self, id: PeerId, did: Did, address: u64, now: Millis) {
         let presence = self.read_key.map(|read_key| Presence::new(read_key, now));
         let is_open = presence.is_none();
-        let peer = Peer::new(did, address, presence, &self.config, now);
+        let peer = Peer::new(did, address, presence, self.want_size, &self.config, now);
         self.peers.insert(id, Box::new(peer));
         self.introduce(id);
         if is_open {
@@ -386,10 +364,17 @@ impl Engine {
         self.to_look_at.insert(id);
     }
 
-    fn peer_left(&mut self, id: PeerId) {
+    fn peer_left(&mut self, id: PeerId, now: Millis) {
+        self.drain_inbox(id, now);
         self.stop_files_with(id);
         let payer = self.payer(id);
-        self.peers.remove(&id);
+        if let Some(size) = self
+            .peers
+            .remove(&id)
+            .and_then(|peer| peer.wants.reduced_batch_size())
+        {
+            self.want_size = size;
+        }
         self.allowances.peer_left(id, payer, self.peers.is_empty());
         self.to_pump.remove(&id);
         self.failed_reads.retain(|read| read.peer() != Some(id));
@@ -425,7 +410,11 @@ impl Engine {
     }
 
     pub(crate) fn handled(&mut self, peer: PeerId, bytes: usize) {
-        self.effects.push(Effect::Handled { peer, bytes });
+        match peer {
+            PeerId::WAITING => self.finish_retry(),
+            PeerId::BUCKET => self.bucket_batches.push(bytes),
+            _ => self.effects.push(Effect::Handled { peer, bytes }),
+        }
     }
 
     fn room_came(&mut self, id: PeerId, bytes: usize) {
@@ -485,28 +474,6 @@ impl Engine {
                 .versions_per_group
                 .min(self.config.versions_beside_live),
             false => self.versions_per_group,
-        }
-    }
-
-    fn found(&mut self, job: JobId, found: Result<Found, StoreFailure>, now: Millis) {
-        let Some(read) = self.reads.remove(&job) else {
-            return;
-        };
-        let Some(found) = self.worked(found, now) else {
-            match read {
-                ReadFor::Judging => self.intake.read_done(job, None),
-                read => self.put_off(read),
-            }
-            return;
-        };
-        match read {
-            ReadFor::Judging => self.intake.read_done(job, Some(found)),
-            ReadFor::Grouping { peer, ids } => self.group_offers(peer, ids, &found),
-            ReadFor::Runs { .. }
-            | ReadFor::Items { .. }
-            | ReadFor::Want { .. }
-            | ReadFor::Offer { .. }
-            | ReadFor::Bytes => {}
         }
     }
 

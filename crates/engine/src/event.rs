@@ -27,6 +27,9 @@ impl PeerId {
     /// Who versions come from that were read back from the bucket. No connection has its
     /// number, and nothing is said to it.
     pub const BUCKET: PeerId = PeerId(u64::MAX);
+
+    /// The source of waiting versions that are read from the store for another attempt.
+    pub(crate) const WAITING: PeerId = PeerId(u64::MAX - 1);
 }
 
 /// Something asked of the driver, answered by the event that names it.

@@ -4,6 +4,7 @@
 //! read for it with the overlay over them, and what is stored goes on the
 //! overlay at once, so that the next version of the same batch sees it.
 
+use minca_record::content_id::ContentId;
 use minca_record::files::named_files;
 use minca_record::placement::{Form, Placed, RecordRow as PlacedRecord, place};
 use minca_record::rules::FirstVersion;
@@ -16,7 +17,6 @@ use crate::judging::{Judging, ToJudge};
 use crate::pending::{BatchBuilder, View};
 use crate::rows::{Found, HeldVersion, RecordRow, VersionRow};
 use crate::standing::{Question, Standing};
-use crate::waiting::Missing;
 
 /// What becomes of a candidate.
 enum Verdict {
@@ -27,7 +27,8 @@ enum Verdict {
     Store(Option<Answer>),
     /// To be placed, though it counts for nothing, for this reason.
     Withdrawn(&'static str),
-    Later(Missing, &'static str),
+    /// To wait, for this reason. The ids are its absent `prev` and `genesis`.
+    Later(Vec<ContentId>, &'static str),
     Refused(&'static str),
     /// To be judged again once the replay is done with what came before it.
     NotYet,
@@ -95,7 +96,7 @@ impl Engine {
                 // What doesn't stand may take nobody's room (05 §16.6).
                 self.store(candidate, found, false);
             }
-            Verdict::Later(missing, reason) => self.have_wait(candidate, missing, reason),
+            Verdict::Later(missing, reason) => self.defer(candidate, missing, reason),
             Verdict::Refused(reason) if self.judge.is_ahead() => {
                 self.intake.group.refused.push((candidate, reason));
             }
@@ -113,10 +114,6 @@ impl Engine {
 
     fn store(&mut self, candidate: Candidate, found: &Found, may_have_files: bool) {
         self.place(&candidate, found, may_have_files);
-        // What follows it is judged on the overlay too, and lands with it or after it:
-        // a long line that came newest first takes no commit for each.
-        let released = self.waiting.release(&[candidate.id()], |_| false);
-        self.intake.try_again(released);
         self.intake.group.stored.push(candidate);
     }
 
@@ -162,10 +159,7 @@ impl Engine {
                 return Verdict::Refused("not-allowed");
             }
             let missing = [version.prev(), version.genesis()].into_iter().flatten();
-            let missing = Missing {
-                ids: missing.filter(|id| view.version(id).is_none()).collect(),
-                root_named: self.judge.names_root(&candidate.vetted),
-            };
+            let missing = missing.filter(|id| view.version(id).is_none()).collect();
             return Verdict::Later(missing, reason);
         }
         let first = version.genesis().and_then(|id| view.version(&id));
@@ -187,14 +181,8 @@ impl Engine {
             Standing::Withdrawn(reason) => Verdict::Withdrawn(reason),
             Standing::Unsettled => Verdict::Store(Some(Answer::Unsettled)),
             Standing::Change => Verdict::Store(None),
-            Standing::SeenMissing(ids) => {
-                let root_named = self.judge.names_root(&candidate.vetted);
-                Verdict::Later(Missing { ids, root_named }, "seen-missing")
-            }
-            Standing::RootNotNamed => {
-                let (ids, root_named) = (Vec::new(), false);
-                Verdict::Later(Missing { ids, root_named }, "root-not-named")
-            }
+            Standing::SeenMissing => Verdict::Later(Vec::new(), "seen-missing"),
+            Standing::RootNotNamed => Verdict::Later(Vec::new(), "root-not-named"),
             Standing::Refused(reason) => Verdict::Refused(reason),
             Standing::Replaying => Verdict::NotYet,
             Standing::FirstWanted => Verdict::Unread,
@@ -293,42 +281,12 @@ impl Engine {
         }
     }
 
-    /// Has a version wait, and asks its sender for what it follows (05 §8 step 6).
-    fn have_wait(&mut self, candidate: Candidate, missing: Missing, reason: &'static str) {
-        self.count(Count::Answer(Answer::Later));
-        self.count(Count::Later(reason));
-        let version = &candidate.vetted.checked.version;
-        let collection: Box<str> = version.collection().into();
-        let followed: Vec<_> = [version.prev(), version.genesis()]
-            .into_iter()
-            .flatten()
-            .filter(|id| missing.ids.contains(id))
-            .collect();
-        let (peer, did, take) = (candidate.peer, candidate.did, candidate.take);
-        let candidate = Candidate {
-            take: None,
-            ..candidate
-        };
-        let gave_way = self.waiting.insert(candidate, missing);
-        for _ in 0..gave_way {
-            self.count(Count::Limited("waiting"));
-        }
-        let refused = |id: &_| self.refusals.knows(did, *id);
-        let to_ask: Vec<_> = followed.into_iter().filter(|id| !refused(id)).collect();
-        // One that may be sent nothing is asked for nothing.
-        if let Some(peer) = self.peers.get_mut(&peer).filter(|peer| peer.is_open()) {
-            for id in to_ask {
-                peer.asks.ask(id, &collection, true);
-            }
-        }
-        self.one_of_take_done(take);
-    }
-
     /// Drops a version and remembers it as refused from its sender (02 §9.5).
     pub(crate) fn refuse(&mut self, candidate: &Candidate, reason: &'static str) {
         self.count(Count::Answer(Answer::Refused));
         self.count(Count::Refused(reason));
-        self.remember_refused(candidate.did, candidate.id());
+        self.waiting.settle(&candidate.id(), candidate.bytes);
+        self.remember_refused(candidate.did, candidate.id(), reason);
         self.one_of_take_done(candidate.take);
     }
 

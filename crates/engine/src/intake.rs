@@ -23,6 +23,7 @@ use crate::judging::{Judging, ToJudge};
 use crate::pending::{BatchBuilder, GroupNumber, Overlay};
 use crate::rows::{Batch, Found, VersionRow, Wanted};
 use crate::vetting::Vetted;
+use crate::waiting::WaitingSet;
 
 /// Number of a take; grows, so lower ones came first.
 pub(crate) type TakeId = u64;
@@ -38,7 +39,7 @@ pub(crate) struct Candidate {
     pub(crate) did: Did,
     /// At whose expense it is judged.
     pub(crate) payer: Payer,
-    /// The message it came in; `None` once it waited, when its message is done with.
+    /// The message it came in; `None` if it is judged only for its files.
     pub(crate) take: Option<TakeId>,
     /// Its canonical bytes, for the bounds on what waits.
     pub(crate) bytes: usize,
@@ -108,6 +109,8 @@ pub(crate) struct Group {
     /// Versions refused, and why, by access changes that are not committed yet: if those
     /// don't land, these are judged again.
     pub(crate) refused: Vec<(Candidate, &'static str)>,
+    /// The take of each version that was added to the waiting set.
+    pub(crate) deferred: Vec<TakeId>,
 }
 
 impl Group {
@@ -116,6 +119,7 @@ impl Group {
             && self.stored.is_empty()
             && self.there_already.is_empty()
             && self.refused.is_empty()
+            && self.deferred.is_empty()
     }
 }
 
@@ -128,6 +132,7 @@ pub(crate) struct Landing {
     pub(crate) stored: Vec<Candidate>,
     pub(crate) there_already: Vec<VersionRow>,
     pub(crate) refused: Vec<(Candidate, &'static str)>,
+    pub(crate) deferred: Vec<TakeId>,
 }
 
 impl Landing {
@@ -221,6 +226,7 @@ impl Intake {
         &mut self,
         job: JobId,
         outcomes: Vec<Result<Vetted, Refusal>>,
+        waiting: &WaitingSet,
     ) -> Option<Verified> {
         let id = self.verifying.remove(&job)?;
         let take = self.takes.get_mut(&id)?;
@@ -241,6 +247,15 @@ impl Intake {
                     is_withheld: false,
                 }),
                 Err(refusal) => refused.push((claimed, refusal)),
+            }
+        }
+        if take.peer == PeerId::WAITING {
+            for candidate in &mut passed {
+                if let Some(sender) = waiting.sender(&candidate.id()) {
+                    candidate.peer = sender.peer;
+                    candidate.did = sender.did;
+                    candidate.payer = sender.payer;
+                }
             }
         }
         take.left = passed.len();
@@ -295,7 +310,7 @@ impl Intake {
         Some(take)
     }
 
-    /// Has versions judged that waited: before all others, in their order.
+    /// Puts candidates back at the front of the queue, in order.
     pub(crate) fn try_again(&mut self, candidates: Vec<Candidate>) {
         for candidate in candidates.into_iter().rev() {
             self.candidates.put_first(candidate);
@@ -417,6 +432,7 @@ impl Intake {
             stored,
             there_already,
             refused,
+            deferred: std::mem::take(&mut self.group.deferred),
         }))
     }
 
@@ -440,6 +456,7 @@ impl Intake {
         let mut landing = Vec::new();
         if let Some(failed) = self.landing.take() {
             in_doubt.extend(failed.rows().cloned());
+            self.group.deferred.extend(failed.deferred);
             landing = failed.stored;
             landing.extend(failed.refused.into_iter().map(|(candidate, _)| candidate));
         }

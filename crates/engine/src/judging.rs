@@ -22,7 +22,7 @@ pub(crate) enum Judging {
 #[derive(Debug)]
 pub(crate) struct ToJudge {
     pub(crate) candidates: VecDeque<Candidate>,
-    pub(crate) found: Found,
+    pub(crate) found: Box<Found>,
     /// The bodies of first versions among what was found, once one was looked at.
     first_bodies: HashMap<ContentId, Value>,
 }
@@ -31,7 +31,7 @@ impl ToJudge {
     pub(crate) fn new(candidates: Vec<Candidate>, found: Found) -> ToJudge {
         ToJudge {
             candidates: candidates.into(),
-            found,
+            found: Box::new(found),
             first_bodies: HashMap::new(),
         }
     }

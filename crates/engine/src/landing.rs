@@ -30,6 +30,9 @@ impl Engine {
         if !self.committing.is_over() || !self.judge.is_settled() || self.commit_waits() {
             return false;
         }
+        if self.intake.landing.is_none() {
+            self.advance_waiting();
+        }
         if self.intake.may_land() || self.is_read_key_in_doubt {
             self.follow_read_key();
         }
@@ -77,6 +80,9 @@ impl Engine {
 
     /// A commit landed, or didn't.
     pub(crate) fn committed(&mut self, job: JobId, outcome: Result<(), StoreFailure>, now: Millis) {
+        if let (Err(_), Some(failed)) = (outcome, &self.intake.landing) {
+            self.waiting.requeue_writes(&failed.batch.waiting);
+        }
         match outcome {
             Ok(()) => {
                 // In a private space an access change is one of who may be sent what.
@@ -182,19 +188,15 @@ impl Engine {
             is_new = true;
         }
         self.files_named(&landing, now);
-        let arrived: Vec<ContentId> = landing.rows().map(|row| row.id).collect();
         if is_new {
             let due = now + self.hello_delay();
             for peer in self.peers.values_mut() {
                 peer.hello_by(due);
             }
         }
-        if !arrived.is_empty() {
-            let judge = &self.judge;
-            let is_named =
-                |candidate: &Candidate| access_changed && judge.names_root(&candidate.vetted);
-            let released = self.waiting.release(&arrived, is_named);
-            self.intake.try_again(released);
+        self.resolve_waiting(&landing, access_changed);
+        for take in landing.deferred {
+            self.one_of_take_done(Some(take));
         }
         for candidate in landing.stored {
             self.one_of_take_done(candidate.take);

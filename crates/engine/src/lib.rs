@@ -61,8 +61,9 @@ mod taking;
 mod turns;
 mod vetting;
 mod waiting;
+mod wants;
 
-pub use config::{EngineConfig, WaitingLimit};
+pub use config::EngineConfig;
 pub use engine::Engine;
 pub use event::{
     Answer, Count, Effect, Event, JobId, Lane, Millis, PeerId, PeerMessage, ShownAccount,
@@ -77,3 +78,4 @@ pub use remembered::Remembered;
 pub use standing::{CorruptAccess, Judge};
 pub use turns::Turns;
 pub use vetting::{Vetted, Vetter};
+pub use waiting::Stall;

@@ -13,9 +13,9 @@ use minca_sync::item::Item;
 use minca_sync::run::Run;
 
 use crate::Engine;
-use crate::engine::ReadFor;
 use crate::event::{JobId, Millis, PeerId, StoreFailure};
 use crate::intake::Landing;
+use crate::reads::ReadFor;
 
 /// Collections whose runs are read at once, at most.
 const OPENED_AT_ONCE: usize = 64;

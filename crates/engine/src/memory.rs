@@ -23,10 +23,6 @@ const NAME: usize = 48;
 const COLLECTION: usize = 160;
 /// A refusal remembered, in a list and a set.
 const REFUSAL: usize = 320;
-/// A version that waits, beside what its bytes take …
-const WAITING: usize = 3 << 10;
-/// … each of them.
-const WAITING_BYTE: usize = 2;
 /// What a message takes once it is read, for each of its bytes: more than most do, since
 /// one of short values takes many times its length.
 const READ: usize = 4;
@@ -43,8 +39,7 @@ pub struct Memory {
 impl Engine {
     /// What this space takes in memory, about. Goes through all peers.
     pub fn memory(&self) -> Memory {
-        let waiting = self.waiting.len() * WAITING + self.waiting.bytes() * WAITING_BYTE;
-        let spare = self.item_sets.spare_bytes() + waiting;
+        let spare = self.item_sets.spare_bytes() + self.waiting.unnamed_memory();
         let kept = ENGINE
             + self.judge.bytes()
             + self.collections.len() * COLLECTION
@@ -54,16 +49,15 @@ impl Engine {
             + self.fetching.bytes()
             + self.peers.values().map(|peer| peer.bytes()).sum::<usize>();
         Memory {
-            bytes: kept + waiting + self.item_sets.bytes(),
+            bytes: kept + self.waiting.memory() + self.item_sets.bytes(),
             spare,
         }
     }
 
-    /// Gives back what can be had again: items nobody waits for, and versions that wait for
-    /// what they follow, which are found again after a later hello.
+    /// Frees idle item caches and strangers' waiting versions.
     pub(crate) fn give_back(&mut self, now: Millis) {
         self.item_sets.close(now);
-        self.waiting.clear();
+        self.waiting.evict_unnamed();
     }
 
     /// Bytes of messages being taken in above which no other is begun.
@@ -89,7 +83,7 @@ impl Peer {
         let unhandled: usize = self.inbox.iter().map(|(_, bytes)| bytes).sum();
         let sessions = self.sessions.iter().map(|it| SESSION + it.memory());
         PEER + self.ids_noted() * NOTED_ID
-            + self.asks.noted.name_bytes()
+            + self.wants.noted().name_bytes()
             + self.offers.noted.name_bytes()
             + self.name_bytes
             + sessions.sum::<usize>()

@@ -11,9 +11,9 @@ use minca_sync::message::write_versions;
 use crate::Engine;
 use crate::allowance::WORK;
 use crate::answer::wire_form;
-use crate::engine::ReadFor;
 use crate::event::{Count, Millis, PeerId};
 use crate::peer::Peer;
+use crate::reads::ReadFor;
 use crate::rows::{Found, StoredVersion};
 
 /// Ids whose records are looked up at once, and so kept together.

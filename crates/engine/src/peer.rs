@@ -1,7 +1,6 @@
 //! What an engine knows of one connected peer.
 
-use std::collections::{BTreeSet, HashSet, VecDeque};
-use std::sync::Arc;
+use std::collections::{BTreeSet, VecDeque};
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -18,6 +17,7 @@ use crate::noted::Noted;
 use crate::presence::Presence;
 use crate::rate::{Over, Rate};
 use crate::session::Session;
+use crate::wants::WantQueue;
 
 /// How often a peer may ask for what.
 #[derive(Debug)]
@@ -129,34 +129,15 @@ pub(crate) struct Peer {
     pub(crate) owes_level_hello: bool,
     /// When it is said though something is in flight.
     pub(crate) level_hello_due: Millis,
-    /// Ids to be asked for, newest first, and those asked for.
-    pub(crate) asks: Asks,
+    pub(crate) wants: WantQueue,
+    /// It has sent a version that had to wait for a dependency.
+    pub(crate) sent_waiting: bool,
     /// Versions it lacks, in the order they are to be sent.
     pub(crate) offers: Offers,
     /// What it asked for of files.
     pub(crate) serving: Serving,
     pub(crate) hellos: HelloSchedule,
     pub(crate) unconfirmed: Unconfirmed,
-}
-
-/// What is asked of a peer with `want`.
-#[derive(Debug, Default)]
-pub(crate) struct Asks {
-    queue: VecDeque<ContentId>,
-    pub(crate) in_flight: Vec<Want>,
-    /// Everything in the queue or in flight, so that nothing is asked for twice.
-    pub(crate) noted: Noted,
-}
-
-/// A `want` that has not been answered.
-#[derive(Debug)]
-pub(crate) struct Want {
-    pub(crate) id: RequestId,
-    pub(crate) collection: Arc<str>,
-    /// What it asked for, in the order it asked, and as a set.
-    pub(crate) order: Vec<ContentId>,
-    pub(crate) ids: HashSet<ContentId>,
-    pub(crate) asked: Millis,
 }
 
 /// What is sent to a peer because it lacks it.
@@ -223,99 +204,12 @@ impl Offers {
     }
 }
 
-impl Asks {
-    /// Begins the time anew after which wants are given up.
-    pub(crate) fn still_wait(&mut self, now: Millis) {
-        for want in &mut self.in_flight {
-            want.asked = now;
-        }
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        !self.has_more() && self.in_flight.is_empty()
-    }
-
-    /// Whether there is anything to ask for yet.
-    pub(crate) fn has_more(&self) -> bool {
-        !self.queue.is_empty()
-    }
-
-    /// Ids asked for in `want`s that have not been answered.
-    pub(crate) fn ids_in_flight(&self) -> usize {
-        self.in_flight.iter().map(|want| want.order.len()).sum()
-    }
-
-    /// Asks for an id unless it is asked for already; `first`, before all others.
-    pub(crate) fn ask(&mut self, id: ContentId, collection: &str, first: bool) {
-        if !self.noted.insert(id, collection) {
-            return;
-        }
-        if first {
-            self.queue.push_front(id);
-        } else {
-            self.queue.push_back(id);
-        }
-    }
-
-    /// The ids of the next `want`, which is of one collection (05 §6.3): those of it at the
-    /// head of the queue, at most `most`. It is in flight from now on.
-    pub(crate) fn next_want(
-        &mut self,
-        id: RequestId,
-        most: usize,
-        now: Millis,
-    ) -> Option<Vec<ContentId>> {
-        let noted = &self.noted;
-        let collection = Arc::clone(noted.collection(self.queue.front()?)?);
-        let is_of_it = |id: &mut ContentId| noted.collection(id) == Some(&collection);
-        let mut order = Vec::new();
-        while order.len() < most
-            && let Some(id) = self.queue.pop_front_if(is_of_it)
-        {
-            order.push(id);
-        }
-        let ids = order.iter().copied().collect();
-        self.in_flight.push(Want {
-            id,
-            collection,
-            order: order.clone(),
-            ids,
-            asked: now,
-        });
-        Some(order)
-    }
-
-    /// Takes the answer to a `want`. `None` if none such is in flight.
-    pub(crate) fn answered(&mut self, id: RequestId) -> Option<Want> {
-        let at = self.in_flight.iter().position(|want| want.id == id)?;
-        let want = self.in_flight.swap_remove(at);
-        self.forget(&want);
-        Some(want)
-    }
-
-    /// Gives up wants that heard nothing since `before`. What they asked for is
-    /// found again in a later round.
-    pub(crate) fn give_up(&mut self, before: Millis) -> bool {
-        let is_silent = |want: &mut Want| want.asked <= before;
-        let silent: Vec<Want> = self.in_flight.extract_if(.., is_silent).collect();
-        for want in &silent {
-            self.forget(want);
-        }
-        !silent.is_empty()
-    }
-
-    fn forget(&mut self, want: &Want) {
-        for id in &want.ids {
-            self.noted.remove(id);
-        }
-    }
-}
-
 impl Peer {
     pub(crate) fn new(
         did: Did,
         address: u64,
         presence: Option<Presence>,
+        want_size: usize,
         config: &EngineConfig,
         now: Millis,
     ) -> Peer {
@@ -341,7 +235,8 @@ impl Peer {
             sessions: Vec::new(),
             owes_level_hello: false,
             level_hello_due: 0,
-            asks: Asks::default(),
+            wants: WantQueue::new(want_size),
+            sent_waiting: false,
             offers: Offers::default(),
             serving: Serving::default(),
             hellos: HelloSchedule::new(now),
@@ -366,13 +261,13 @@ impl Peer {
     pub(crate) fn is_quiet(&self) -> bool {
         self.sessions.is_empty()
             && self.to_begin.is_empty()
-            && self.asks.is_empty()
+            && self.wants.is_empty()
             && self.offers.is_empty()
     }
 
     /// Ids noted of it: found in sessions, to be asked for, to be sent.
     pub(crate) fn ids_noted(&self) -> usize {
         let in_sessions: usize = self.sessions.iter().map(Session::ids_noted).sum();
-        in_sessions + self.asks.noted.len() + self.offers.noted.len()
+        in_sessions + self.wants.noted().len() + self.offers.noted.len()
     }
 }

@@ -13,7 +13,7 @@ use minca_record::did::Did;
 use minca_record::files::NamedFile;
 use minca_record::version::Version;
 
-use crate::rows::{Batch, Found, HeldVersion, RecordRow, VersionFiles, VersionRow};
+use crate::rows::{Batch, Found, HeldVersion, RecordRow, VersionFiles, VersionRow, WaitingWrites};
 use crate::vetting::Vetted;
 
 /// What is held of the versions and records a batch names: committed, or placed.
@@ -103,6 +103,7 @@ pub(crate) struct BatchBuilder {
     fill: HashMap<ContentId, Vec<u8>>,
     drop_bodies: Vec<ContentId>,
     records: HashMap<String, RecordRow>,
+    waiting: WaitingWrites,
     files: HashMap<ContentId, Vec<NamedFile>>,
     withheld: BTreeSet<ContentId>,
     released: HashMap<ContentId, Vec<NamedFile>>,
@@ -113,6 +114,7 @@ impl BatchBuilder {
     pub(crate) fn is_empty(&self) -> bool {
         self.keep.is_empty()
             && self.fill.is_empty()
+            && self.waiting.is_empty()
             && self.drop_bodies.is_empty()
             && self.records.is_empty()
             && self.files.is_empty()
@@ -178,6 +180,10 @@ impl BatchBuilder {
         }
     }
 
+    pub(crate) fn set_waiting(&mut self, writes: WaitingWrites) {
+        self.waiting = writes;
+    }
+
     /// Sets a record's heads.
     pub(crate) fn record(&mut self, row: RecordRow) {
         self.records.insert(row.key.clone(), row);
@@ -196,6 +202,7 @@ impl BatchBuilder {
             fill,
             drop_bodies: builder.drop_bodies,
             records,
+            waiting: builder.waiting,
             files: by_version(builder.files),
             withheld: builder.withheld.into_iter().collect(),
             released: by_version(builder.released),

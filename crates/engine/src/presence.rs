@@ -77,7 +77,7 @@ impl Peer {
     fn fall_silent(&mut self) {
         self.sessions.clear();
         self.to_begin.clear();
-        self.asks = Default::default();
+        self.wants.clear();
         self.offers = Default::default();
         self.late_hello = None;
         self.count_names();

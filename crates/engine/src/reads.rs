@@ -1,13 +1,82 @@
 //! Reading from the store for somebody, and again where that failed.
 
 use minca_record::content_id::ContentId;
+use minca_sync::message::Want;
 
 use crate::Engine;
-use crate::engine::ReadFor;
-use crate::event::{Effect, JobId, Millis, StoreFailure};
-use crate::rows::Wanted;
+use crate::event::{Effect, JobId, Millis, PeerId, StoreFailure};
+use crate::rows::{Found, Wanted};
+
+/// What a read is for.
+#[derive(Debug)]
+pub(crate) enum ReadFor {
+    /// Rows that candidates name.
+    Judging,
+    /// Waiting versions that are due for another attempt.
+    Retry { ids: Vec<ContentId> },
+    /// Dependencies of waiting versions, which may have been stored before the space was opened.
+    Dependencies { ids: Vec<ContentId> },
+    /// The runs of collections.
+    Runs { collections: Vec<String> },
+    /// Some of a collection's items.
+    Items { collection: String },
+    /// Versions a peer asked for.
+    Want { peer: PeerId, want: Want },
+    /// The records of versions a peer lacks.
+    Grouping { peer: PeerId, ids: Vec<ContentId> },
+    /// Versions a peer lacks.
+    Offer { peer: PeerId, ids: Vec<ContentId> },
+    /// How many bytes of versions there are.
+    Bytes,
+}
+
+impl ReadFor {
+    /// Whom it is for, if for one peer.
+    pub(crate) fn peer(&self) -> Option<PeerId> {
+        match self {
+            ReadFor::Judging
+            | ReadFor::Retry { .. }
+            | ReadFor::Dependencies { .. }
+            | ReadFor::Runs { .. }
+            | ReadFor::Items { .. }
+            | ReadFor::Bytes => None,
+            ReadFor::Want { peer, .. }
+            | ReadFor::Grouping { peer, .. }
+            | ReadFor::Offer { peer, .. } => Some(*peer),
+        }
+    }
+}
 
 impl Engine {
+    /// Handles the result of an [`Effect::Read`].
+    pub(crate) fn found(&mut self, job: JobId, found: Result<Found, StoreFailure>, now: Millis) {
+        let Some(read) = self.reads.remove(&job) else {
+            return;
+        };
+        let Some(found) = self.worked(found, now) else {
+            match read {
+                ReadFor::Judging => self.intake.read_done(job, None),
+                read => self.put_off(read),
+            }
+            return;
+        };
+        match read {
+            ReadFor::Judging => self.intake.read_done(job, Some(found)),
+            ReadFor::Grouping { peer, ids } => self.group_offers(peer, ids, &found),
+            ReadFor::Retry { ids } => self.retry_waiting(&ids, &found, now),
+            ReadFor::Dependencies { .. } => {
+                for id in found.versions.into_keys() {
+                    self.waiting.resolve(id);
+                }
+            }
+            ReadFor::Runs { .. }
+            | ReadFor::Items { .. }
+            | ReadFor::Want { .. }
+            | ReadFor::Offer { .. }
+            | ReadFor::Bytes => {}
+        }
+    }
+
     /// What a read gave; after a failure nothing is read for a while.
     pub(crate) fn worked<T>(&mut self, answer: Result<T, StoreFailure>, now: Millis) -> Option<T> {
         match answer {
@@ -71,7 +140,14 @@ impl Engine {
             ReadFor::Want { peer, want } => {
                 Some(versions(*peer, &want.ids, self.config.answer_bytes))
             }
-            ReadFor::Grouping { ids, .. } => Some(Effect::Read {
+            ReadFor::Retry { ids } => Some(Effect::Read {
+                job,
+                wanted: Wanted {
+                    waiting: ids.clone(),
+                    ..Wanted::default()
+                },
+            }),
+            ReadFor::Grouping { ids, .. } | ReadFor::Dependencies { ids } => Some(Effect::Read {
                 job,
                 wanted: Wanted {
                     versions: ids.clone(),

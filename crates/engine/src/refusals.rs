@@ -3,7 +3,7 @@
 //! Never by id alone: a stranger's mangled copy has the genuine version's id
 //! (02 §9.5).
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -16,7 +16,7 @@ use crate::event::Count;
 pub(crate) struct Refusals {
     most: usize,
     order: VecDeque<(Did, ContentId)>,
-    known: HashSet<(Did, ContentId)>,
+    known: HashMap<(Did, ContentId), &'static str>,
 }
 
 impl Refusals {
@@ -24,13 +24,13 @@ impl Refusals {
         Refusals {
             most,
             order: VecDeque::new(),
-            known: HashSet::new(),
+            known: HashMap::new(),
         }
     }
 
     /// Remembers one more. True where there was no room, and an older one was forgotten for it.
-    pub(crate) fn remember(&mut self, peer: Did, id: ContentId) -> bool {
-        if self.most == 0 || !self.known.insert((peer, id)) {
+    pub(crate) fn remember(&mut self, peer: Did, id: ContentId, reason: &'static str) -> bool {
+        if self.most == 0 || self.known.insert((peer, id), reason).is_some() {
             return false;
         }
         self.order.push_back((peer, id));
@@ -38,7 +38,7 @@ impl Refusals {
             return false;
         }
         let oldest = self.order.pop_front();
-        oldest.is_some_and(|oldest| self.known.remove(&oldest))
+        oldest.is_some_and(|oldest| self.known.remove(&oldest).is_some())
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -46,14 +46,19 @@ impl Refusals {
     }
 
     pub(crate) fn knows(&self, peer: Did, id: ContentId) -> bool {
-        self.known.contains(&(peer, id))
+        self.known.contains_key(&(peer, id))
+    }
+
+    pub(crate) fn reason(&self, peer: Did, id: ContentId) -> Option<&'static str> {
+        self.known.get(&(peer, id)).copied()
     }
 }
 
 impl Engine {
     /// Remembers that a version was refused from a peer.
-    pub(crate) fn remember_refused(&mut self, peer: Did, id: ContentId) {
-        if self.refusals.remember(peer, id) {
+    pub(crate) fn remember_refused(&mut self, peer: Did, id: ContentId, reason: &'static str) {
+        self.waiting.note_refusal(id, reason);
+        if self.refusals.remember(peer, id, reason) {
             self.count(Count::Limited("refusals"));
         }
     }

@@ -13,6 +13,8 @@ use minca_record::placement::{Form, Placed};
 use minca_sync::item::Item;
 use minca_sync::sum::Sum;
 
+pub use crate::waiting::{WaitingRow, WaitingWrites};
+
 /// A version as a commit writes it (05 §10).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionRow {
@@ -146,11 +148,16 @@ pub struct Wanted {
     pub records: Vec<String>,
     /// Versions whose body is wanted, where it is held.
     pub bodies: Vec<ContentId>,
+    /// Waiting versions to read.
+    pub waiting: Vec<ContentId>,
 }
 
 impl Wanted {
     pub fn is_empty(&self) -> bool {
-        self.versions.is_empty() && self.records.is_empty() && self.bodies.is_empty()
+        self.versions.is_empty()
+            && self.records.is_empty()
+            && self.bodies.is_empty()
+            && self.waiting.is_empty()
     }
 }
 
@@ -161,6 +168,8 @@ pub struct Found {
     pub records: HashMap<String, RecordRow>,
     /// Canonical JSON of the bodies asked for.
     pub bodies: HashMap<ContentId, Vec<u8>>,
+    /// Canonical JSON of the requested waiting versions.
+    pub waiting: HashMap<ContentId, Vec<u8>>,
 }
 
 /// The files that a version kept whole names.
@@ -230,6 +239,8 @@ pub struct Batch {
     pub drop_bodies: Vec<ContentId>,
     /// The new heads of every record the batch touches.
     pub records: Vec<RecordRow>,
+    /// Changes to the waiting versions, which count toward no sum or usage counter.
+    pub waiting: WaitingWrites,
     /// The files to be kept for versions that the batch keeps whole or fills (05 §16.6).
     /// With a version's body goes what it names: the store knows what that was.
     pub files: Vec<VersionFiles>,
@@ -249,6 +260,7 @@ impl Batch {
     pub fn is_empty(&self) -> bool {
         self.keep.is_empty()
             && self.fill.is_empty()
+            && self.waiting.is_empty()
             && self.drop_bodies.is_empty()
             && self.records.is_empty()
             && self.files.is_empty()
@@ -290,6 +302,8 @@ pub struct OpenedSpace {
     pub sums: Vec<(String, Sum)>,
     /// The versions of the twelve access collections (02 §6.4), whole.
     pub access: Vec<StoredVersion>,
+    /// The versions that wait for a dependency, in no particular order.
+    pub waiting: Vec<WaitingRow>,
     /// What the host takes in of it.
     pub terms: Terms,
 }

@@ -8,13 +8,17 @@ use std::ops::Range;
 use minca_record::content_id::ContentId;
 use minca_record::json::Text;
 use minca_record::required::is_access_collection;
-use minca_sync::message::{RequestId, is_system, write_reconcile, write_want};
+use minca_sync::message::{RequestId, is_system, write_reconcile};
 use minca_sync::negentropy::{Found, FrameLimit, Initiator, InitiatorStep, ItemRuns, initiate};
 
 use crate::Engine;
 use crate::config::EngineConfig;
 use crate::event::{Count, Millis, PeerId};
 use crate::peer::Peer;
+use crate::waiting::WaitingSet;
+
+/// A round lists about 1,000 ids at most, so a large difference needs more rounds than the limit.
+const IDS_PER_EXTRA_ROUND: usize = 256;
 
 /// One collection being reconciled with one peer, this host asking.
 #[derive(Debug)]
@@ -27,6 +31,8 @@ pub(crate) struct Session {
     need: Vec<ContentId>,
     handled: HashSet<[u8; 32]>,
     rounds: usize,
+    /// Ids found so far, including repeats and waiting versions.
+    differences: usize,
     heard: Millis,
 }
 
@@ -72,7 +78,7 @@ impl Session {
     }
 
     /// What is said next, of which no more than `most` ids are noted.
-    fn step(&mut self, items: &ItemRuns, most: usize) -> Step {
+    fn step(&mut self, items: &ItemRuns, most: usize, waiting: &WaitingSet) -> Step {
         loop {
             let step = match &mut self.turn {
                 Turn::Theirs => return Step::Over,
@@ -84,11 +90,17 @@ impl Session {
                 }
                 Turn::Next(round) => round.step(items),
             };
-            let (found, next) = match step {
+            let (mut found, next) = match step {
                 InitiatorStep::Needs(ranges) => return Step::Needs(ranges),
                 InitiatorStep::Found(found) => (found, None),
                 InitiatorStep::Done { found, next } => (found, Some(next)),
             };
+            // Waiting versions are in no sum. If they counted against the limit, every session
+            // would stop at the same ids.
+            self.differences += found.have.len() + found.need.len();
+            found
+                .need
+                .retain(|id| !waiting.contains(&ContentId::from_digest(*id)));
             match (self.note(found, most), next) {
                 (false, _) => return Step::TooMuch,
                 (true, None) => {}
@@ -129,10 +141,9 @@ impl Peer {
             .filter(|session| !session.is_waiting())
             .map(|session| session.heard + config.silence);
         let wants = self
-            .asks
-            .in_flight
-            .iter()
-            .map(|want| want.asked + config.silence);
+            .wants
+            .waiting_since()
+            .map(|since| since + config.silence);
         sessions
             .chain(wants)
             .chain(self.held_until)
@@ -168,7 +179,7 @@ impl Engine {
                 .to_begin
                 .iter()
                 .any(|name| is_system(name) && !is_to_be_sent(name))
-            || peer.asks.noted.collections().any(is_system);
+            || peer.wants.noted().collections().any(is_system);
         let places = self
             .config
             .sessions_per_peer
@@ -177,7 +188,7 @@ impl Engine {
             .to_begin
             .iter()
             .filter(|name| !sys_first || is_system(name))
-            .filter(|name| !peer.asks.noted.includes(name) && !is_to_be_sent(name));
+            .filter(|name| !peer.wants.noted().includes(name) && !is_to_be_sent(name));
         let names: Vec<String> = names.take(places).cloned().collect();
         for name in names {
             let session = Session {
@@ -188,6 +199,7 @@ impl Engine {
                 need: Vec::new(),
                 handled: HashSet::new(),
                 rounds: 0,
+                differences: 0,
                 heard: now,
             };
             if let Some(peer) = self.peers.get_mut(&id) {
@@ -256,8 +268,14 @@ impl Engine {
         let most = self.config.ids_per_peer.saturating_sub(peer.ids_noted());
         let is_held = self.collections.sum(&session.collection).is_some();
         let items = self.item_sets.get(&session.collection, is_held, now);
-        let step = items.map_or(Step::Needs(Vec::new()), |items| session.step(items, most));
-        let rounds_left = session.rounds < self.config.rounds_per_session;
+        let step = items.map_or(Step::Needs(Vec::new()), |items| {
+            session.step(items, most, &self.waiting)
+        });
+        let differences = session
+            .differences
+            .min(session.ids_noted() + self.waiting.len());
+        let rounds_left =
+            session.rounds < self.config.rounds_per_session + differences / IDS_PER_EXTRA_ROUND;
         match step {
             Step::Needs(ranges) => {
                 let most = self.config.runs_per_read;
@@ -288,9 +306,8 @@ impl Engine {
         }
     }
 
-    /// Ends a session, however it ended: asks for what is lacking here and sends
-    /// what the peer lacks, newest first. Of `sys.*` it asks for the oldest first: each
-    /// change rests on those before it, and would wait for them.
+    /// Ends a session. Offers go out newest first. Requests go out oldest first, which usually
+    /// is dependency order.
     fn end_session(&mut self, id: PeerId, session: Session, now: Millis) {
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
@@ -304,15 +321,12 @@ impl Engine {
         if self.taking.may_discard(&session.collection) {
             need.retain(|id| !peer.unconfirmed.includes(id));
         }
-        if !is_system(&session.collection) {
-            need.reverse();
-        }
         for needed in &need {
             // What waits here, or is about to land, isn't needed.
-            let is_here = self.waiting.holds(peer.did, *needed)
-                || self.intake.overlay.version(needed).is_some();
+            let is_here =
+                self.waiting.contains(needed) || self.intake.overlay.version(needed).is_some();
             if !is_here && !self.refusals.knows(peer.did, *needed) {
-                peer.asks.ask(*needed, &session.collection, false);
+                peer.wants.push(*needed, &session.collection);
             }
         }
         let lacking = session.have.into_iter().rev();
@@ -321,32 +335,6 @@ impl Engine {
         if self.node < peer.did && !peer.owes_level_hello {
             peer.owes_level_hello = true;
             peer.level_hello_due = now + self.config.level_hello_every;
-        }
-    }
-
-    /// Asks for what is in the queue: a few `want`s at once, each of one collection.
-    pub(crate) fn ask_more(&mut self, id: PeerId, now: Millis) {
-        loop {
-            let may_ask = self.peers.get(&id).is_some_and(|peer| {
-                peer.asks.has_more()
-                    && peer.asks.in_flight.len() < self.config.wants_in_flight
-                    && peer.asks.ids_in_flight() < self.config.ids_in_flight
-                    && peer.unsent <= self.config.unsent_bytes
-            });
-            if !may_ask {
-                return;
-            }
-            let request = self.next_request();
-            let Some(peer) = self.peers.get_mut(&id) else {
-                return;
-            };
-            let Some(ids) = peer
-                .asks
-                .next_want(request, self.config.ids_per_request, now)
-            else {
-                return;
-            };
-            self.send(id, |out| write_want(out, request, &ids));
         }
     }
 
@@ -380,13 +368,13 @@ impl Engine {
             return;
         };
         if !peer.inbox.is_empty() || takes_in {
-            peer.asks.still_wait(now);
+            peer.wants.restart_timeouts(now);
             for session in &mut peer.sessions {
                 session.heard = now;
             }
             return;
         }
-        peer.asks.give_up(before);
+        peer.wants.expire(before);
         let (kept, silent): (Vec<Session>, Vec<Session>) = peer
             .sessions
             .drain(..)

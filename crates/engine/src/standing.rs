@@ -18,7 +18,7 @@ use minca_record::rules::{FirstVersion, Sight, check_final, check_rules};
 use minca_record::topics::TagKey;
 use minca_record::version::{Checked, Version, join};
 
-use crate::rows::StoredVersion;
+use crate::rows::{StoredVersion, WaitingRow};
 use crate::vetting::{Vetted, definition_of};
 
 // Why versions are withdrawn (02 §9.4 B 5): the line of their key forks,
@@ -60,8 +60,8 @@ pub(crate) enum Standing {
     Change,
     /// A stub that only its body can settle: stored as its record's history.
     Unsettled,
-    /// Its writer saw these ids, which are not known here.
-    SeenMissing(Vec<ContentId>),
+    /// Its writer saw access changes that are not known here.
+    SeenMissing,
     /// No history names its root; any access change may.
     RootNotNamed,
     /// Never to be stored.
@@ -199,19 +199,18 @@ impl Judge {
         self.history.key_is_due()
     }
 
-    /// Whether the history names a version's root, or the invite it joins by.
-    pub(crate) fn names_root(&self, vetted: &Vetted) -> bool {
-        let joins_by_known = match &vetted.event {
-            Some(Ok(event)) => match &event.kind {
-                Kind::Assign { via_invite, .. } => {
-                    let invite = via_invite.as_ref();
-                    invite.is_some_and(|invite| self.history.knows_invite(invite))
-                }
-                _ => false,
-            },
-            _ => false,
-        };
-        joins_by_known || self.names(&vetted.checked.root)
+    /// Whether the history names a waiting version's root, or the invite it joins by.
+    pub(crate) fn names_author(&self, row: &WaitingRow) -> bool {
+        self.names(&row.root)
+            || row
+                .invite
+                .is_some_and(|key| self.history.knows_invite(&key))
+    }
+
+    /// The ids in `seen` that are neither in the history nor the constitution's.
+    pub(crate) fn unknown_changes(&self, seen: &[ContentId]) -> impl Iterator<Item = ContentId> {
+        let is_unknown = |id: &ContentId| *id != self.constitution.id() && !self.history.holds(id);
+        seen.iter().copied().filter(is_unknown)
     }
 
     /// Goes on with the replay for about so many steps. True when it is done with all
@@ -347,7 +346,7 @@ impl Judge {
         };
         match self.history.admit(event) {
             Admission::Admitted => {}
-            Admission::SeenMissing(ids) => return Standing::SeenMissing(ids),
+            Admission::SeenMissing(_) => return Standing::SeenMissing,
             Admission::RootNotNamed => return Standing::RootNotNamed,
         }
         self.add(event, question.vetted.definition.as_ref());
@@ -361,7 +360,7 @@ impl Judge {
         }
         let judgement = self.judgement(&question.vetted.checked, question.creator);
         if !judgement.missing.is_empty() {
-            return Standing::SeenMissing(judgement.missing);
+            return Standing::SeenMissing;
         }
         let version = &question.vetted.checked.version;
         let status = self.definition_status(version);

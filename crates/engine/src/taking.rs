@@ -13,9 +13,9 @@ use minca_sync::message::{Holds, is_system};
 
 use crate::Engine;
 use crate::confirmation::Unconfirmed;
-use crate::engine::ReadFor;
 use crate::event::{Count, JobId, Millis, PeerId, StoreFailure};
 use crate::intake::{claimed_id_of, is_a_change};
+use crate::reads::ReadFor;
 use crate::rows::{Batch, Takes, Terms, VersionRow};
 
 /// Why a version isn't taken in: the space isn't held for it,

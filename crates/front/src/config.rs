@@ -136,7 +136,8 @@ impl Default for Limits {
             },
             read_messages: Rate {
                 per_second: 200,
-                burst: 1000,
+                // A first sync takes about four messages per collection.
+                burst: 10_000,
             },
             handshake_message: 65_536,
             message: link::MAX_MESSAGE_BYTES,

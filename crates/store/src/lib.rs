@@ -31,6 +31,7 @@ mod segments;
 mod sqlite;
 mod subscriptions;
 mod suspending;
+mod waiting;
 
 use std::sync::Arc;
 use std::time::Duration;

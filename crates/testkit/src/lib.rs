@@ -11,3 +11,4 @@ pub mod garage_server;
 pub mod pen;
 pub mod postgres_server;
 pub mod s3_server;
+pub mod shapes;

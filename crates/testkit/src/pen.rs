@@ -248,7 +248,7 @@ impl Pen {
         self.change("sys.collection", &format!("collection:{name}"), body, seen)
     }
 
-    fn sign(
+    pub(crate) fn sign(
         &mut self,
         draft: &Draft<'_>,
         body: Option<Value>,

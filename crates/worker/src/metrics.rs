@@ -32,6 +32,8 @@ pub struct WorkerMetrics {
     pub unplaceable: IntCounter,
     /// Spaces by temperature: `open` are in memory, the rest cost rows alone.
     pub spaces: IntGaugeVec,
+    /// Open spaces with versions that wait for a `missing` or `refused` dependency.
+    pub stalled_spaces: IntGaugeVec,
     /// Bytes that open spaces take in memory, about, and that they may take.
     pub memory: IntGauge,
     pub memory_budget: IntGauge,
@@ -144,6 +146,13 @@ impl WorkerMetrics {
                 Opts::new("minca_host_spaces", "Spaces by temperature"),
                 &["temperature"],
             )?,
+            stalled_spaces: IntGaugeVec::new(
+                Opts::new(
+                    "minca_host_stalled_spaces",
+                    "Open spaces in which members' versions wait for a missing or refused version",
+                ),
+                &["dependency"],
+            )?,
             memory: IntGauge::new(
                 "minca_host_space_memory_bytes",
                 "What open spaces take in memory, about",
@@ -241,6 +250,11 @@ impl WorkerMetrics {
         registry.register(Box::new(metrics.store_failures.clone()))?;
         registry.register(Box::new(metrics.unplaceable.clone()))?;
         registry.register(Box::new(metrics.spaces.clone()))?;
+        // Exported from the start, so that zero differs from no data.
+        for dependency in ["missing", "refused"] {
+            metrics.stalled_spaces.with_label_values(&[dependency]);
+        }
+        registry.register(Box::new(metrics.stalled_spaces.clone()))?;
         registry.register(Box::new(metrics.memory.clone()))?;
         registry.register(Box::new(metrics.memory_budget.clone()))?;
         registry.register(Box::new(metrics.waiting_for_memory.clone()))?;

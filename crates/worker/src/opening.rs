@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::Judge;
-use engine::rows::Terms;
+use engine::rows::{Terms, WaitingRow};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use link::channel::LinkSender;
@@ -184,6 +184,8 @@ pub(crate) struct Opened {
     pub(crate) sums: Vec<(String, Sum)>,
     /// Who may write what, by the access versions stored.
     pub(crate) judge: Judge,
+    /// The versions that wait for a dependency.
+    pub(crate) waiting: Vec<WaitingRow>,
     /// What readers of a private space prove.
     pub(crate) read_key: Option<Did>,
     /// Whether it is yet to be read back from the bucket.
@@ -229,6 +231,7 @@ async fn open(shared: &Arc<Shared>, space: ContentId) -> Result<Opened, Close> {
     Ok(Opened {
         lease,
         sums: opened.sums,
+        waiting: opened.waiting,
         judge,
         read_key: door.read_key,
         is_lost: opened.is_lost,

@@ -36,9 +36,11 @@ mod filing;
 mod from_bucket;
 mod pulling;
 mod reading_back;
+mod stall;
 
 use filing::Filing;
 use from_bucket::{FromBucket, News};
+use stall::StallGauge;
 
 /// What may wait for a space's task. Beyond it a connection's task waits, and
 /// with it that connection's socket.
@@ -144,6 +146,7 @@ pub(crate) struct SpaceTask {
     /// Told when the space is back from the bucket; dropped where that failed.
     to_tell: Vec<oneshot::Sender<()>>,
     filing: Filing,
+    stall: StallGauge,
     /// When a peer last came or said something.
     heard: Millis,
     memory: Share,
@@ -166,6 +169,7 @@ impl SpaceTask {
         let Opened {
             lease,
             sums,
+            waiting,
             judge,
             read_key,
             is_lost,
@@ -182,6 +186,7 @@ impl SpaceTask {
             .open_spaces
             .is_held_as(space, HeldAs { read_key, terms });
         let mut engine = Engine::new(shared.node, sums, judge, read_key, terms, config);
+        engine.restore_waiting(waiting);
         if wants_files {
             engine.fetch_wanted_files();
         }
@@ -192,6 +197,7 @@ impl SpaceTask {
             lease,
             held: shared.held.clone(),
             heard: shared.now(),
+            stall: StallGauge::new(&shared.metrics),
             memory,
             said_at: 0,
             is_unsaid: false,
@@ -488,6 +494,7 @@ impl SpaceTask {
                 return Next::End;
             }
         }
+        self.stall.set(self.engine.stall());
         let was_idle = self.idle_since.is_some();
         self.idle_since = match (self.is_idle(), self.idle_since) {
             (true, None) => Some(Instant::now()),

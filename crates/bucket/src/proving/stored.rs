@@ -137,6 +137,7 @@ impl<'a> Stored<'a> {
             versions: versions.iter().map(|version| version.id).collect(),
             records: versions.iter().map(|version| version.key.clone()).collect(),
             bodies: Vec::new(),
+            ..Wanted::default()
         };
         let mut found = match self.store.read(&self.space, &wanted(versions)).await {
             // Some row doesn't read: the others are to be found all the same.

@@ -4,7 +4,7 @@ use crate::support;
 use crate::support::host::Host;
 use crate::support::host_and_pen;
 use crate::support::responder::{answer, did_after, hello};
-use engine::{Count, EngineConfig, Event, PeerId, PeerMessage, StoreFailure, WaitingLimit};
+use engine::{Count, EngineConfig, Event, PeerId, PeerMessage, StoreFailure};
 use minca_record::json::Object;
 use minca_sync::item::Item;
 use minca_sync::message::{Hello, Message, Reconciled, RequestId, Says, Want};
@@ -195,99 +195,6 @@ fn who_fills_the_intake_does_not_keep_others_out() {
     );
     host.settle();
     assert_eq!(host.rows.versions.len(), 22);
-}
-
-#[test]
-fn a_stranger_never_makes_a_members_version_give_way() {
-    let founder = key(1);
-    let space = space(&[&founder], &[]);
-    let config = EngineConfig {
-        waiting_per_peer: WaitingLimit {
-            versions: 3,
-            bytes: 1 << 20,
-        },
-        ..EngineConfig::default()
-    };
-    let mut host = Host::with(key(900).did(), &space, config);
-    host.join(1, key(11).did());
-    let (mut member, mut stranger) = (Pen::new(founder, &space), Pen::new(key(50), &space));
-    let chain = |pen: &mut Pen, name: String| {
-        let first = pen.write(&Draft::first(&name, "one"));
-        let edit = pen.write(&Draft::after(&first, Some("two")));
-        (first, edit)
-    };
-    let good: Vec<_> = (0..3)
-        .map(|n| chain(&mut member, format!("m{n}")))
-        .collect();
-    for (_, edit) in &good {
-        host.hear_versions(1, std::slice::from_ref(edit));
-    }
-    for n in 0..5 {
-        let (_, edit) = chain(&mut stranger, format!("s{n}"));
-        host.hear_versions(1, &[edit]);
-    }
-    host.settle();
-    for (first, _) in &good {
-        host.hear_versions(1, std::slice::from_ref(first));
-    }
-    host.settle();
-    assert_eq!(host.rows.versions.len(), 6);
-}
-
-#[test]
-fn however_many_strangers_there_are_a_members_versions_find_room_to_wait() {
-    let founder = key(1);
-    let space = space(&[&founder], &[]);
-    let limit = |versions, bytes| WaitingLimit { versions, bytes };
-    for per_space in [limit(10, 1 << 20), limit(1_000, 20_000)] {
-        let config = EngineConfig {
-            waiting_per_space: per_space,
-            ..EngineConfig::default()
-        };
-        let mut host = Host::with(key(900).did(), &space, config);
-        for peer in 50..60 {
-            host.join(peer, key(peer).did());
-            let mut stranger = Pen::new(key(peer), &space);
-            let changes = [20, 21, 22].map(|n| stranger.remove(&key(n).did(), &[]));
-            host.hear_versions(peer, &changes);
-        }
-        host.settle();
-        let (versions, bytes) = host.engine.waiting();
-        assert!(versions > 0 && versions <= per_space.versions / 2);
-        assert!(bytes <= per_space.bytes / 2);
-
-        host.join(1, founder.did());
-        let mut member = Pen::new(founder.clone(), &space);
-        let firsts = records(&mut member, 5);
-        for first in &firsts {
-            host.hear_versions(1, &[member.write(&Draft::after(first, Some("two")))]);
-        }
-        host.settle();
-        host.hear_versions(1, &firsts);
-        host.settle();
-        assert_eq!(host.rows.versions.len(), 10);
-    }
-}
-
-#[test]
-fn waiting_versions_are_bounded_by_bytes_too() {
-    let config = EngineConfig {
-        waiting_per_peer: WaitingLimit {
-            versions: 100,
-            bytes: 20_000,
-        },
-        ..EngineConfig::default()
-    };
-    let (mut host, mut pen) = host_and_pen(config);
-    let long = "x".repeat(6_000);
-    for n in 0..10 {
-        let first = pen.write(&Draft::first(&format!("r{n}"), "one"));
-        host.hear_versions(1, &[pen.write(&Draft::after(&first, Some(&long)))]);
-        host.settle();
-    }
-    let (versions, bytes) = host.engine.waiting();
-    assert!(versions == 2 || versions == 3, "{versions}");
-    assert!(bytes <= 20_000);
 }
 
 #[test]

@@ -128,18 +128,24 @@ fn what_a_space_says_it_takes_is_about_what_it_takes() {
         }));
     }
 
-    for (count, length) in [(900, 10), (30, 60_000)] {
-        let body = "x".repeat(length);
+    {
+        let count = 3_000;
         let waiting: Vec<Object> = (0..count)
             .map(|n| {
                 let first = pen.write(&Draft::first(&format!("r{n}"), "one"));
-                pen.write(&Draft::after(&first, Some(&body)))
+                pen.write(&Draft::after(&first, Some("two")))
             })
             .collect();
+        let mut stored = open();
+        for message in waiting.chunks(100) {
+            stored.hear_versions(1, message);
+            stored.settle();
+        }
         kept.push(compare("versions that wait", 10, || {
             let mut host = open();
-            host.hear_versions(1, &waiting);
-            host.settle();
+            host.engine = stored
+                .rows
+                .engine(node, &constitution, EngineConfig::default());
             assert_eq!(host.engine.waiting().0, count);
             host
         }));
@@ -212,11 +218,11 @@ fn what_can_be_had_again_is_given_back_and_found_again() {
 
     host.event(Event::GiveBack);
     let after = host.engine.memory();
-    assert_eq!((host.engine.items_bytes(), host.engine.waiting().0), (0, 0));
+    assert_eq!((host.engine.items_bytes(), host.engine.waiting().0), (0, 1));
     assert_eq!((before.bytes - after.bytes, after.spare), (before.spare, 0));
 
-    // Nobody was told that it is stored, so it comes again.
-    host.hear_versions(1, &[first, edit]);
+    // A member's waiting version is kept.
+    host.hear_versions(1, &[first]);
     host.settle();
     assert_eq!(host.rows.versions.len(), 102);
 }

@@ -2,7 +2,7 @@
 //! when whom is told.
 
 use crate::support::host::Host;
-use engine::{Answer, Count, Effect, EngineConfig, PeerMessage, StoreFailure, WaitingLimit};
+use engine::{Answer, Count, Effect, PeerMessage, StoreFailure};
 use minca_record::content_id::ContentId;
 use minca_record::hash::hex40;
 use minca_record::json::{Object, Value};
@@ -217,50 +217,6 @@ fn a_lost_lease_gives_the_space_up() {
 }
 
 #[test]
-fn waiting_versions_are_bounded_per_peer_and_never_push_out_anothers() {
-    let founder = key(1);
-    let space = space(&[&founder], &[]);
-    let limit = |versions| WaitingLimit {
-        versions,
-        bytes: 1 << 20,
-    };
-    let config = EngineConfig {
-        waiting_per_peer: limit(3),
-        waiting_per_space: limit(5),
-        ..EngineConfig::default()
-    };
-    let mut host = Host::with(key(900).did(), &space, config);
-    host.join(1, key(11).did());
-    host.join(2, key(12).did());
-    let mut pen = Pen::new(founder, &space);
-    let mut orphans = |names: std::ops::Range<usize>| -> Vec<Object> {
-        names
-            .map(|n| {
-                let first = pen.write(&Draft::first(&format!("r{n}"), "one"));
-                pen.write(&Draft::after(&first, Some("two")))
-            })
-            .collect()
-    };
-    let (firsts, seconds) = (orphans(0..3), orphans(10..14));
-    host.hear_versions(1, &firsts);
-    host.settle();
-    assert_eq!(
-        host.engine.waiting().0,
-        3,
-        "three are within the peer's bound"
-    );
-    host.hear_versions(2, &seconds);
-    host.settle();
-    assert_eq!(host.engine.waiting().0, 5, "the space's bound holds");
-    let limited = host
-        .counts
-        .iter()
-        .filter(|count| **count == Count::Limited("waiting"))
-        .count();
-    assert_eq!(limited, 2, "two of the second peer's own gave way");
-}
-
-#[test]
 fn every_byte_of_every_message_is_given_back() {
     let (mut host, mut pen) = host_and_pen();
     let good = pen.write(&Draft::first("a", "one"));
@@ -363,37 +319,4 @@ fn a_long_line_that_comes_newest_first_lands_in_few_commits() {
     host.settle();
     assert_eq!(host.rows.versions.len(), 100);
     assert!(commits < 10, "{commits} commits");
-}
-
-#[test]
-fn changes_of_access_wait_when_there_is_no_room_for_others() {
-    let config = EngineConfig {
-        waiting_per_peer: WaitingLimit {
-            versions: 4,
-            bytes: 1 << 20,
-        },
-        ..EngineConfig::default()
-    };
-    let founder = key(1);
-    let space = space(&[&founder], &[]);
-    let mut host = Host::with(key(900).did(), &space, config);
-    host.join(1, founder.did());
-    let mut pen = Pen::new(founder, &space);
-    let first = pen.assign(&key(20).did(), "guest", true, &[]);
-    let second = pen.assign(&key(21).did(), "guest", true, &[id_of(&first)]);
-    let seen = [id_of(&second)];
-    let records: Vec<Object> = (0..10)
-        .map(|number| pen.write_seeing(&Draft::first(&number.to_string(), "one"), &seen))
-        .collect();
-    host.hear_versions(1, std::slice::from_ref(&second));
-    host.hear_versions(1, &records);
-    host.settle();
-    host.hear_versions(1, std::slice::from_ref(&first));
-    host.settle();
-    assert!(host.rows.versions.contains_key(&id_of(&second)));
-    assert_eq!(
-        host.rows.versions.len(),
-        2 + 3,
-        "three records had room too"
-    );
 }

@@ -105,7 +105,7 @@ pub struct LimitsConfig {
         id = "limits.read-messages-burst",
         long = "limits-read-messages-burst",
         value_name = "COUNT",
-        default_value_t = 1_000
+        default_value_t = 10_000
     )]
     pub read_messages_burst: u32,
 

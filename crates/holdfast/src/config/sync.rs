@@ -1,6 +1,6 @@
 //! What the host bounds for itself in syncing (04 §7.2, 08 §17.2).
 
-use engine::{EngineConfig, WaitingLimit};
+use engine::EngineConfig;
 use serde::{Deserialize, Serialize};
 
 use super::parts::count;
@@ -63,7 +63,7 @@ pub struct SyncConfig {
         id = "sync.sessions-per-minute",
         long = "sync-sessions-per-minute",
         value_name = "COUNT",
-        default_value_t = 1_000
+        default_value_t = 10_000
     )]
     pub sessions_per_minute: u32,
 
@@ -72,7 +72,7 @@ pub struct SyncConfig {
         id = "sync.wants-per-minute",
         long = "sync-wants-per-minute",
         value_name = "COUNT",
-        default_value_t = 600
+        default_value_t = 10_000
     )]
     pub wants_per_minute: u32,
 
@@ -103,40 +103,13 @@ pub struct SyncConfig {
     )]
     pub malformed_messages: u32,
 
-    /// Versions of one device that wait for what they follow. Over it its oldest are dropped,
-    /// and found again later
-    #[arg(
-        id = "sync.waiting-versions-per-peer",
-        long = "sync-waiting-versions-per-peer",
-        value_name = "COUNT",
-        default_value_t = 1_000
-    )]
-    pub waiting_versions_per_peer: u32,
-
-    /// Bytes of the same
-    #[arg(
-        id = "sync.waiting-bytes-per-peer",
-        long = "sync-waiting-bytes-per-peer",
-        value_name = "BYTES",
-        default_value_t = 16_777_216
-    )]
-    pub waiting_bytes_per_peer: u32,
-
-    /// Versions that wait in one space, of all devices
-    #[arg(
-        id = "sync.waiting-versions-per-space",
-        long = "sync-waiting-versions-per-space",
-        value_name = "COUNT",
-        default_value_t = 4_000
-    )]
-    pub waiting_versions_per_space: u32,
-
-    /// Bytes of the same
+    /// Database bytes per space for versions that arrived before their dependencies. Each counts
+    /// about 2 KB extra for its index entry in memory. Versions over the limit must be sent again
     #[arg(
         id = "sync.waiting-bytes-per-space",
         long = "sync-waiting-bytes-per-space",
         value_name = "BYTES",
-        default_value_t = 67_108_864
+        default_value_t = 536_870_912
     )]
     pub waiting_bytes_per_space: u32,
 
@@ -153,10 +126,6 @@ pub struct SyncConfig {
 impl SyncConfig {
     /// What each engine is run with.
     pub(super) fn engine(&self) -> EngineConfig {
-        let waiting = |versions, bytes| WaitingLimit {
-            versions: count(versions),
-            bytes: count(bytes),
-        };
         EngineConfig {
             work_per_minute: u64::from(self.work_milliseconds_per_minute) * 1_000,
             hellos_per_minute: self.hellos_per_minute.into(),
@@ -165,11 +134,7 @@ impl SyncConfig {
             file_wants_per_minute: self.file_wants_per_minute.into(),
             whos_per_minute: self.whos_per_minute.into(),
             malformed_messages: self.malformed_messages,
-            waiting_per_peer: waiting(self.waiting_versions_per_peer, self.waiting_bytes_per_peer),
-            waiting_per_space: waiting(
-                self.waiting_versions_per_space,
-                self.waiting_bytes_per_space,
-            ),
+            waiting_bytes: count(self.waiting_bytes_per_space),
             refusals: count(self.refusals_remembered),
             // The rest is the protocol's, or how the work is cut.
             ..EngineConfig::default()

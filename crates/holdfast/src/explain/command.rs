@@ -65,6 +65,7 @@ pub async fn run(args: &ExplainArgs, config: &Config) -> Result<Said> {
     let mut held = Held::new(constitution, access);
     let Some(id) = id else {
         let mut overview = held.overview();
+        overview.stall = source.stall().await?;
         let now = UnixTime::now().milliseconds() / 1_000;
         let files = source.files(MOST_FILES + 1).await?;
         let most = config.files.bytes_per_space;
@@ -84,6 +85,9 @@ pub async fn run(args: &ExplainArgs, config: &Config) -> Result<Said> {
         around = source.versions(&named).await?;
     }
     let Some(told) = held.tell(&id, copies, around) else {
+        if let Some(reason) = source.stall().await?.describe(&id) {
+            bail!("the version is not stored: {reason}");
+        }
         bail!("no version of this space with that id is here");
     };
     let told = match args.json {

@@ -15,6 +15,7 @@ mod overview;
 mod record;
 mod rules;
 pub mod source;
+mod stall;
 mod step;
 mod write_json;
 mod write_text;
@@ -27,4 +28,5 @@ pub use facts::{
 pub use files::{FileFacts, WaitingFile};
 pub use held::{Held, id_of, is_access, named_by};
 pub use overview::{Member, NotApplied, Overview};
+pub use stall::{Blocker, StallReport};
 pub use step::{Verdict, WhichStep};

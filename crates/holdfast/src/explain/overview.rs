@@ -9,6 +9,7 @@ use minca_record::json::Text;
 use super::facts::Mention;
 use super::files::FileFacts;
 use super::held::Held;
+use super::stall::StallReport;
 use super::step::{Verdict, WhichStep};
 
 /// Who is a member now.
@@ -60,6 +61,8 @@ pub struct Overview {
     pub not_applied: Vec<NotApplied>,
     /// Its files, where they are known of.
     pub files: Option<FileFacts>,
+    /// Versions that wait at the host for a dependency.
+    pub stall: StallReport,
 }
 
 impl Held {
@@ -104,6 +107,7 @@ impl Held {
                 .then(|| self.history.key_is_due()),
             not_applied,
             files: None,
+            stall: StallReport::default(),
         }
     }
 

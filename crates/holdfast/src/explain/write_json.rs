@@ -10,6 +10,7 @@ use super::facts::{
 };
 use super::files::{FileFacts, WaitingFile};
 use super::overview::{Member, NotApplied, Overview};
+use super::stall::Blocker;
 
 impl Told {
     /// All of it. What isn't known or doesn't apply is `null` or an empty list.
@@ -43,9 +44,19 @@ impl Overview {
             ("members", list(&self.members, member)),
             ("keyDue", or_null(self.key_due)),
             ("notApplied", list(&self.not_applied, not_applied)),
+            ("waitingVersions", (self.stall.versions() as u64).into()),
+            ("stalledOn", list(self.stall.blockers(), blocker)),
             ("files", self.files.as_ref().map_or(Value::Null, files)),
         ])
     }
+}
+
+fn blocker(blocker: &Blocker) -> Value {
+    object([
+        ("id", id(&blocker.id)),
+        ("dependents", (blocker.dependents as u64).into()),
+        ("refused", or_null(blocker.refused.as_deref())),
+    ])
 }
 
 fn files(facts: &FileFacts) -> Value {

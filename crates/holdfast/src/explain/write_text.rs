@@ -78,6 +78,12 @@ impl Overview {
         for one in &self.not_applied {
             not_applied_lines(one, &mut out);
         }
+        if let count @ 1.. = self.stall.versions() {
+            out.line(0, &format!("Versions stalled on a dependency: {count}"));
+        }
+        for blocker in self.stall.blockers() {
+            out.line(1, &format!("{}  {}", blocker.id, blocker.describe()));
+        }
         if let Some(files) = &self.files {
             file_lines(files, &mut out);
         }

@@ -99,7 +99,7 @@ impl Sync {
         }
         if let Some(peer) = self.peers.get_mut(&from) {
             for (collection, id) in taken.missing {
-                if !holdings.holds(&id) {
+                if !holdings.holds(&id) && !self.waiting.contains(&id) {
                     peer.ask(&collection, [id]);
                 }
             }

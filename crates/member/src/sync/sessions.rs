@@ -150,7 +150,7 @@ impl Sync {
         }
         let need = session.need.order.iter().rev().copied();
         let need: Vec<_> = need
-            .filter(|id| !holdings.holds(id) && !peer.was_refused(id))
+            .filter(|id| !holdings.holds(id) && !self.waiting.contains(id) && !peer.was_refused(id))
             .collect();
         peer.ask(&session.collection, need);
         for payload in payloads {

@@ -9,9 +9,9 @@ use minca_record::version::Checked;
 
 use crate::gatekeeper::WaitsFor;
 
-/// Versions kept waiting at most, and bytes of their canonical form.
-const MAX_WAITING: usize = 1000;
-const MAX_WAITING_BYTES: usize = 16 * 1024 * 1024;
+/// Canonical bytes of waiting versions, at most. Peers send newest first, so a whole history may
+/// wait; a member keeps all its versions in memory anyway.
+const MAX_WAITING_BYTES: usize = 512 << 20;
 
 /// A version that waits, verified.
 #[derive(Debug)]
@@ -57,13 +57,17 @@ impl Waiting {
         );
         self.order.push_back(id);
         self.by_what.entry(waits_for).or_default().push(id);
-        while self.versions.len() > MAX_WAITING || self.bytes > MAX_WAITING_BYTES {
+        self.evict_to(MAX_WAITING_BYTES);
+    }
+
+    fn evict_to(&mut self, max_bytes: usize) {
+        while self.bytes > max_bytes {
             let Some(oldest) = self.order.pop_front() else {
                 break;
             };
             self.remove(oldest);
         }
-        if self.order.len() > 2 * MAX_WAITING {
+        if self.order.len() > 2 * self.versions.len() {
             self.order.retain(|id| self.versions.contains_key(id));
         }
     }
@@ -72,6 +76,11 @@ impl Waiting {
     pub(super) fn take(&mut self, arrived: WaitsFor) -> Vec<Waits> {
         let ids = self.by_what.remove(&arrived).unwrap_or_default();
         ids.into_iter().filter_map(|id| self.remove(id)).collect()
+    }
+
+    /// Whether a version waits.
+    pub(super) fn contains(&self, id: &ContentId) -> bool {
+        self.versions.contains_key(id)
     }
 
     /// How many wait.
@@ -153,20 +162,10 @@ mod tests {
     fn over_the_bounds_the_oldest_gives_way() {
         let mut waiting = Waiting::default();
         let of = |number: u64| waits_for(&number.to_be_bytes());
-        let first = version(0, "a", 1);
-        waiting.add(first.clone(), from(1), of(0));
-        for number in 1..=MAX_WAITING as u64 {
-            waiting.add(version(number, "a", 1), from(1), of(number));
-        }
-        assert_eq!(waiting.len(), MAX_WAITING);
-        assert!(waiting.take(of(0)).is_empty());
-        assert_eq!(waiting.take(of(1)).len(), 1);
-
-        let mut waiting = Waiting::default();
         for number in 0..20 {
             waiting.add(version(number, "a", 1_000_000), from(1), of(number));
         }
-        assert!(waiting.bytes <= MAX_WAITING_BYTES);
+        waiting.evict_to(16 << 20);
         assert_eq!(waiting.len(), 16);
         assert!(waiting.take(of(3)).is_empty());
         assert_eq!(waiting.take(of(4)).len(), 1);

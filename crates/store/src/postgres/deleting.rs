@@ -17,11 +17,12 @@ const AT_ONCE: i64 = 5_000;
 
 /// Tables of what a space has, and a column by which some of its rows are taken at a time.
 /// Those that name others come first.
-const TABLES: [(&str, &str); 17] = [
+const TABLES: [(&str, &str); 18] = [
     ("to_segment", "version"),
     ("dropped_bodies", "version"),
     ("file_names", "version"),
     ("withheld", "version"),
+    ("waiting", "id"),
     ("file_parts", "part"),
     ("files", "id"),
     ("records", "key"),

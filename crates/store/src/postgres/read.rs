@@ -25,6 +25,7 @@ const COLLECTION: i32 = 1;
 /// A file is to be fetched, or may be once a version was judged again.
 const WANTS_FILES: i32 = 3;
 const VERSION: i32 = 2;
+const WAITING: i32 = 4;
 
 /// One statement, so that all of it is of one moment.
 const OPEN: &str = "WITH here AS (
@@ -43,6 +44,9 @@ const OPEN: &str = "WITH here AS (
     JOIN collections c ON c.space = here.space AND sha256(c.name::bytea) = sha256(asked.name::bytea)
     JOIN versions v ON v.space = c.space AND v.collection = c.collection
     LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
+    UNION ALL
+    SELECT 4, w.id, NULL, NULL, w.metadata, NULL, NULL, NULL, NULL, NULL, NULL
+    FROM here JOIN waiting w ON w.space = here.space
     UNION ALL
     SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
     FROM here CROSS JOIN LATERAL (
@@ -73,6 +77,8 @@ pub(super) async fn open(
     let mut wants_files = false;
     let mut sums = Vec::new();
     let mut access = Vec::new();
+    let mut waiting = Vec::new();
+    let mut dids = Dids::default();
     for row in &rows {
         match row.try_get(0).map_err(failed)? {
             CONSTITUTION => {
@@ -93,6 +99,11 @@ pub(super) async fn open(
                 ));
             }
             WANTS_FILES => wants_files = true,
+            WAITING => waiting.push(crate::waiting::decode(
+                row.try_get(1).map_err(failed)?,
+                row.try_get(4).map_err(failed)?,
+                &mut dids,
+            )?),
             VERSION => access.push(stored_version(row, 1)?),
             _ => return Err(corrupt("a row is of no kind there is")),
         }
@@ -108,6 +119,7 @@ pub(super) async fn open(
         wants_files,
         sums,
         access,
+        waiting,
         terms,
     }))
 }
@@ -187,7 +199,10 @@ pub(super) async fn read(
         take_found(&rows, &mut found)?;
     }
     if !wanted.bodies.is_empty() {
-        found.bodies = bodies(pool, space, &wanted.bodies).await?;
+        found.bodies = blobs(pool, BODIES, space, &wanted.bodies).await?;
+    }
+    if !wanted.waiting.is_empty() {
+        found.waiting = blobs(pool, WAITING_VERSIONS, space, &wanted.waiting).await?;
     }
     Ok(found)
 }
@@ -233,13 +248,21 @@ const BODIES: &str = "WITH ids AS MATERIALIZED (
     )
     SELECT v.id, v.body FROM ids JOIN versions v USING (space, id) WHERE v.body IS NOT NULL";
 
-async fn bodies(
+const WAITING_VERSIONS: &str = "WITH ids AS MATERIALIZED (
+        SELECT s.space, asked.id FROM spaces s CROSS JOIN unnest($2::bytea[]) AS asked (id)
+        WHERE s.id = $1
+    )
+    SELECT w.id, w.version FROM ids JOIN waiting w USING (space, id) WHERE w.version IS NOT NULL";
+
+/// Runs a query that selects an id and bytes for some ids of a space.
+async fn blobs(
     pool: &Pool,
+    query: &'static str,
     space: &ContentId,
     wanted: &[ContentId],
 ) -> Result<HashMap<ContentId, Vec<u8>>, StoreError> {
     let mut connection = pool.get().await?;
-    let rows = sqlx::query(BODIES)
+    let rows = sqlx::query(query)
         .bind(space.digest().as_slice())
         .bind(digests(wanted))
         .fetch_all(&mut *connection)

@@ -148,6 +148,8 @@ async fn nothing_is_read_that_was_not_named() {
         withheld::WITHHOLD,
         withheld::AMONG,
         withheld::FORGET,
+        read::WAITING_VERSIONS,
+        super::commit::waiting::DELETE,
         keeping::KEPT,
         keeping::KEPT_FILES,
         deleting_files::SPACES_WITH_DROPPED_FILES,

@@ -26,6 +26,7 @@ const COLLECTION: i64 = 1;
 /// A file is to be fetched, or may be once a version was judged again.
 const WANTS_FILES: i64 = 3;
 const VERSION: i64 = 2;
+const WAITING: i64 = 4;
 
 /// One statement, so that all of it is of one moment.
 pub(super) const OPEN: &str =
@@ -47,6 +48,9 @@ pub(super) const OPEN: &str =
     CROSS JOIN versions v INDEXED BY versions_by_item
         ON v.space = c.space AND v.collection = c.collection
     LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
+    UNION ALL
+    SELECT 4, w.id, NULL, NULL, w.metadata, NULL, NULL, NULL, NULL, NULL, NULL
+    FROM here CROSS JOIN waiting w ON w.space = here.space
     UNION ALL
     SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
     FROM here WHERE EXISTS (
@@ -70,6 +74,8 @@ pub(super) async fn open(
     let mut wants_files = false;
     let mut sums = Vec::new();
     let mut access = Vec::new();
+    let mut waiting = Vec::new();
+    let mut dids = Dids::default();
     for row in &rows {
         match row.try_get(0).map_err(failed)? {
             CONSTITUTION => {
@@ -87,6 +93,11 @@ pub(super) async fn open(
                 sums.push((row.try_get(2).map_err(failed)?, sum(items, value)?));
             }
             WANTS_FILES => wants_files = true,
+            WAITING => waiting.push(crate::waiting::decode(
+                row.try_get(1).map_err(failed)?,
+                row.try_get(4).map_err(failed)?,
+                &mut dids,
+            )?),
             VERSION => access.push(stored_version(row, 1)?),
             _ => return Err(corrupt("a row is of no kind there is")),
         }
@@ -102,6 +113,7 @@ pub(super) async fn open(
         wants_files,
         sums,
         access,
+        waiting,
         terms,
     }))
 }
@@ -205,7 +217,10 @@ pub(super) async fn read(
         found.versions.insert(id, held);
     }
     if !wanted.bodies.is_empty() {
-        found.bodies = bodies(readers, space, &wanted.bodies).await?;
+        found.bodies = blobs(readers, BODIES, space, &wanted.bodies).await?;
+    }
+    if !wanted.waiting.is_empty() {
+        found.waiting = blobs(readers, WAITING_VERSIONS, space, &wanted.waiting).await?;
     }
     Ok(found)
 }
@@ -217,12 +232,19 @@ pub(super) const BODIES: &str = "SELECT v.id, v.body
     CROSS JOIN versions v ON v.space = s.space AND v.id = unhex(asked.value)
     WHERE s.id = ?1 AND v.body IS NOT NULL";
 
-async fn bodies(
+pub(super) const WAITING_VERSIONS: &str = "SELECT w.id, w.version
+    FROM spaces s CROSS JOIN json_each(?2) AS asked
+    CROSS JOIN waiting w ON w.space = s.space AND w.id = unhex(asked.value)
+    WHERE s.id = ?1 AND w.version IS NOT NULL";
+
+/// Runs a query that selects an id and bytes for some ids of a space.
+async fn blobs(
     readers: &SqlitePool,
+    query: &'static str,
     space: &ContentId,
     wanted: &[ContentId],
 ) -> Result<HashMap<ContentId, Vec<u8>>, StoreError> {
-    let rows = sqlx::query(BODIES)
+    let rows = sqlx::query(query)
         .bind(space.digest().as_slice())
         .bind(ids_json(wanted))
         .fetch_all(readers)

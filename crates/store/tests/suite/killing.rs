@@ -16,7 +16,7 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use crate::conformance::files_model::{file, names};
 use crate::conformance::hosting::{held, with_carry_space};
-use crate::conformance::model::{Model, keeping, version};
+use crate::conformance::model::{Model, keeping, version, waiting_writes};
 use crate::conformance::subscriptions::{at_revision, id, request, write};
 use crate::conformance::{Database, carry, new_space, space};
 
@@ -40,6 +40,7 @@ fn versions_of(batch: u64) -> Vec<VersionRow> {
 /// Batch number `batch`: keeps its versions, of which one names files, and drops the bodies of the one before.
 fn batch_number(batch: u64) -> Batch {
     let mut made = keeping(versions_of(batch));
+    made.waiting = waiting_writes(batch, 3);
     made.files = vec![names(
         made.keep[0].id,
         &[file(1), file(2 + (batch % 9) as u8)],

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use engine::rows::{
-    Batch, Found, HeldVersion, RecordRow, StoredVersion, Terms, VersionRow, Wanted,
+    Batch, Found, HeldVersion, RecordRow, StoredVersion, Terms, VersionRow, WaitingRow, Wanted,
 };
 use engine::{Engine, EngineConfig, Judge};
 use minca_record::constitution::Constitution;
@@ -20,6 +20,7 @@ use minca_sync::sum::Sum;
 pub struct Rows {
     pub versions: BTreeMap<ContentId, VersionRow>,
     pub records: BTreeMap<String, RecordRow>,
+    pub waiting: BTreeMap<ContentId, (WaitingRow, Vec<u8>)>,
     /// What a batch made the read key.
     pub read_key: Option<Did>,
     /// What the constitution makes it.
@@ -27,19 +28,29 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// Writes a batch, whole or not at all.
+    /// Writes a batch. An error fails the test, so nothing is rolled back.
     ///
     /// # Errors
     /// What of it does not fit.
     pub fn commit(&mut self, batch: &Batch) -> Result<(), String> {
-        let mut next = self.clone();
+        for (row, version) in &batch.waiting.put {
+            let stored = self.waiting.remove(&row.id).map(|(_, version)| version);
+            let version = version
+                .clone()
+                .or(stored)
+                .ok_or("updates an absent waiting version")?;
+            self.waiting.insert(row.id, (row.clone(), version));
+        }
+        for id in &batch.waiting.delete {
+            self.waiting.remove(id);
+        }
         for row in &batch.keep {
-            if next.versions.insert(row.id, row.clone()).is_some() {
+            if self.versions.insert(row.id, row.clone()).is_some() {
                 return Err("keeps a version that is held".to_owned());
             }
         }
         for (id, body) in &batch.fill {
-            let row = next
+            let row = self
                 .versions
                 .get_mut(id)
                 .ok_or("fills a version that is not held")?;
@@ -49,7 +60,7 @@ impl Rows {
             row.body = Some(body.clone());
         }
         for id in &batch.drop_bodies {
-            let row = next
+            let row = self
                 .versions
                 .get_mut(id)
                 .ok_or("drops the body of a version that is not held")?;
@@ -58,15 +69,13 @@ impl Rows {
             }
         }
         for row in &batch.records {
-            if !next.versions.contains_key(&row.current) {
+            if !self.versions.contains_key(&row.current) {
                 return Err("names a current version that is not held".to_owned());
             }
-            next.records.insert(row.key.clone(), row.clone());
+            self.records.insert(row.key.clone(), row.clone());
         }
-        next.read_key = batch.read_key.or(next.read_key);
-        next.check(batch)?;
-        *self = next;
-        Ok(())
+        self.read_key = batch.read_key.or(self.read_key);
+        self.check(batch)
     }
 
     /// Nothing is stored before an access change it was judged by, and no read key
@@ -120,6 +129,11 @@ impl Rows {
             if let Some(record) = self.records.get(key) {
                 put(self.versions[&record.current].held());
                 found.records.insert(key.clone(), record.clone());
+            }
+        }
+        for id in &wanted.waiting {
+            if let Some((_, version)) = self.waiting.get(id) {
+                found.waiting.insert(*id, version.clone());
             }
         }
         for id in &wanted.bodies {
@@ -212,13 +226,15 @@ impl Rows {
         let access = self.versions(&access, usize::MAX);
         let judge = Judge::open(space.clone(), &access).expect("what is held reads");
         let read_key = self.read_key.or(space.read_key().copied());
-        Engine::new(
+        let mut engine = Engine::new(
             node,
             self.sums().into_iter().collect(),
             judge,
             read_key,
             terms,
             config,
-        )
+        );
+        engine.restore_waiting(self.waiting.values().map(|(row, _)| row.clone()).collect());
+        engine
     }
 }

@@ -1,6 +1,6 @@
 //! A space in a host's database, whether the host runs or not.
 
-use engine::rows::{FilesToFetch, StoredVersion, Takes};
+use engine::rows::{FilesToFetch, StoredVersion, Takes, WaitingRow, Wanted};
 use hosting::policy::Policy;
 use minca_record::constitution::{Constitution, ConstitutionError};
 use minca_record::content_id::ContentId;
@@ -10,6 +10,7 @@ use store::{StoreError, room_left};
 
 use crate::config::{Config, HostingConfigError};
 use crate::database::{Database, DatabaseError};
+use crate::explain::stall::StallReport;
 
 /// A space in a host's database.
 pub struct HostSource {
@@ -90,6 +91,18 @@ impl HostSource {
                 None => None,
             },
         })
+    }
+
+    pub(super) async fn stall(&self) -> Result<StallReport, HostError> {
+        let store = self.database.store();
+        let opened = store.open(&self.space).await?.ok_or(HostError::NotHeld)?;
+        let mut wanted = Wanted {
+            versions: WaitingRow::outside_dependencies(&opened.waiting),
+            ..Wanted::default()
+        };
+        let stored = store.read(&self.space, &wanted).await?.versions;
+        wanted.versions.retain(|id| !stored.contains_key(id));
+        Ok(StallReport::new(opened.waiting, wanted.versions))
     }
 
     pub(super) async fn versions(&self, ids: &[ContentId]) -> Result<Vec<Value>, HostError> {

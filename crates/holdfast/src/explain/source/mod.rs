@@ -10,6 +10,8 @@ use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 
+use super::stall::StallReport;
+
 /// A space as it is somewhere.
 pub enum Source {
     /// At a host.
@@ -50,6 +52,17 @@ impl Source {
         match self {
             Source::Host(host) => Ok(Some(host.files(limit).await?)),
             Source::Bundle(_) => Ok(None),
+        }
+    }
+
+    /// The versions that wait for a dependency. Segments have none.
+    ///
+    /// # Errors
+    /// [`SourceError`].
+    pub async fn stall(&self) -> Result<StallReport, SourceError> {
+        match self {
+            Source::Host(host) => Ok(host.stall().await?),
+            Source::Bundle(_) => Ok(StallReport::default()),
         }
     }
 

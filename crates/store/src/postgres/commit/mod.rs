@@ -10,6 +10,7 @@ mod copy;
 mod files;
 mod look;
 mod plan;
+mod waiting;
 mod write;
 
 pub(super) use look::column;
@@ -177,6 +178,9 @@ async fn write_wave(
         landing.filter_map(|(one, _)| Some((locked.get(&one.space)?, one)))
     };
     write::write(connection, writes).await?;
+    for (space, one) in landing().collect::<Vec<_>>() {
+        waiting::write(connection, space.space, &one.batch.waiting).await?;
+    }
     let in_carry_spaces = landing().filter(|(space, _)| space.is_carry_space);
     let in_carry_spaces = in_carry_spaces.map(|(space, one)| passes::Written {
         number: space.space,

@@ -11,6 +11,7 @@ pub(super) mod keep;
 mod names;
 #[cfg(test)]
 mod tests;
+pub(super) mod waiting;
 
 use engine::rows::Batch;
 use minca_record::content_id::ContentId;
@@ -133,6 +134,7 @@ async fn write(
     if !batch.drop_bodies.is_empty() {
         keep::drop_bodies(connection, space, &batch.drop_bodies, &mut counted).await?;
     }
+    waiting::write(connection, space, &batch.waiting).await?;
     if !batch.records.is_empty() {
         heads::write(connection, space, &batch.records).await?;
     }

@@ -337,6 +337,7 @@ pub(crate) async fn spaces_do_not_see_each_others_versions(store: &dyn Store) {
         versions: vec![version(1).id],
         records: vec![version(1).key],
         bodies: vec![version(1).id],
+        ..Wanted::default()
     };
     let found = store.read(&two, &wanted).await.unwrap();
     assert_eq!(found, Default::default());

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, LazyLock};
 
-use engine::rows::{Batch, RecordRow, StoredVersion, VersionRow, Wanted};
+use engine::rows::{
+    Batch, RecordRow, StoredVersion, VersionRow, WaitingRow, WaitingWrites, Wanted,
+};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::item::Item;
@@ -71,6 +73,40 @@ pub(crate) fn keeping(versions: Vec<VersionRow>) -> Batch {
     }
 }
 
+/// Step `step` of a sequence that inserts `count` waiting versions, updates the metadata of the
+/// previous step's, and deletes those of the step before.
+pub(crate) fn waiting_writes(step: u64, count: u64) -> WaitingWrites {
+    let numbers = |age| {
+        step.checked_sub(age)
+            .into_iter()
+            .flat_map(|step| step * count..(step + 1) * count)
+    };
+    let row = |number: u64| WaitingRow {
+        id: version(number).id,
+        root: did(0),
+        invite: number.is_multiple_of(2).then(|| did(1)),
+        record_seq: number.checked_sub(1),
+        bytes: 100,
+        missing: vec![version(number + 1).id],
+        refused: None,
+    };
+    let inserts = numbers(0).map(|number| (row(number), Some(version(number).envelope)));
+    let updates = numbers(1).map(|number| {
+        let refused = Some((version(number + 1).id, "no-event".into()));
+        (
+            WaitingRow {
+                refused,
+                ..row(number)
+            },
+            None,
+        )
+    });
+    WaitingWrites {
+        put: inserts.chain(updates).collect(),
+        delete: numbers(2).map(|number| version(number).id).collect(),
+    }
+}
+
 /// A version as the store gives it back.
 pub(crate) fn stored(row: &VersionRow) -> StoredVersion {
     StoredVersion {
@@ -89,6 +125,7 @@ pub(crate) struct Model {
     pub(crate) versions: BTreeMap<ContentId, VersionRow>,
     pub(crate) records: BTreeMap<String, RecordRow>,
     pub(crate) files: FilesModel,
+    pub(crate) waiting: BTreeMap<ContentId, (WaitingRow, Vec<u8>)>,
 }
 
 impl Model {
@@ -105,6 +142,15 @@ impl Model {
         }
         for record in &batch.records {
             self.records.insert(record.key.clone(), record.clone());
+        }
+        for (row, version) in &batch.waiting.put {
+            let version = version
+                .clone()
+                .unwrap_or_else(|| self.waiting[&row.id].1.clone());
+            self.waiting.insert(row.id, (row.clone(), version));
+        }
+        for id in &batch.waiting.delete {
+            self.waiting.remove(id);
         }
         self.files.apply(batch);
     }
@@ -132,6 +178,7 @@ impl Model {
     pub(crate) async fn check(&self, store: &dyn Store, space: ContentId) {
         self.check_counters(store, space).await;
         self.check_sums(store, space).await;
+        self.check_waiting(store, space).await;
         for collection in self.collections() {
             self.check_items(store, space, collection).await;
             self.check_runs(store, space, collection).await;
@@ -145,6 +192,19 @@ impl Model {
         let row = carried.iter().find(|row| row.space == space).unwrap();
         assert_eq!(row.bytes, self.bytes());
         assert_eq!(row.versions, self.versions.len() as u64);
+    }
+
+    async fn check_waiting(&self, store: &dyn Store, space: ContentId) {
+        let rows = store.open(&space).await.unwrap().unwrap().waiting;
+        let wanted = Wanted {
+            waiting: rows.iter().map(|row| row.id).collect(),
+            ..Wanted::default()
+        };
+        let versions = store.read(&space, &wanted).await.unwrap().waiting;
+        let found = rows
+            .iter()
+            .map(|row| (row.id, (row.clone(), versions[&row.id].clone())));
+        assert_eq!(found.collect::<BTreeMap<_, _>>(), self.waiting);
     }
 
     async fn check_sums(&self, store: &dyn Store, space: ContentId) {
@@ -197,6 +257,7 @@ impl Model {
             versions: ids.clone(),
             records: self.records.keys().cloned().collect(),
             bodies: ids.clone(),
+            ..Wanted::default()
         };
         let found = store.read(&space, &wanted).await.unwrap();
         let bodies = self.versions.iter();

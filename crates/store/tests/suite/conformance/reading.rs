@@ -14,6 +14,7 @@ pub(crate) async fn what_is_not_held_is_absent(store: &dyn Store) {
         versions: vec![version(1).id],
         records: vec![version(1).key],
         bodies: vec![version(1).id],
+        ..Wanted::default()
     };
     for asked in [held, space(2)] {
         assert_eq!(

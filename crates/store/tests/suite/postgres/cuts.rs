@@ -12,7 +12,7 @@ use store::{Lease, NewSpace, SegmentRow, StoreError, TakeLease};
 
 use super::{Meddler, batch_for, migrated, opened};
 use crate::conformance::files_model::{file, names};
-use crate::conformance::model::{Model, commit, did, keeping, stub, version};
+use crate::conformance::model::{Model, commit, did, keeping, stub, version, waiting_writes};
 use crate::conformance::{AN_HOUR, Database, carry, holder, lease_for, new_space, space};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::{Cut, Proxy};
@@ -165,6 +165,7 @@ async fn prepare_commit(store: &dyn Database, held: u64) -> Commit {
         let held = (100..100 + held).map(version);
         let batch = Batch {
             files: vec![names(version(1).id, &[file(1), file(2)])],
+            waiting: waiting_writes(0, 2),
             ..keeping([version(1), stub(2)].into_iter().chain(held).collect())
         };
         model.apply(&batch);
@@ -182,6 +183,7 @@ async fn prepare_commit(store: &dyn Database, held: u64) -> Commit {
         drop_bodies: vec![version(1).id],
         read_key: Some(did(0)),
         files: vec![names(version(2).id, &[file(2), file(3)])],
+        waiting: waiting_writes(1, 2),
         ..keeping(vec![version(3), with_a_note])
     };
     Commit {

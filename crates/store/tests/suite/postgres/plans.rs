@@ -24,7 +24,7 @@ use super::{Meddler, migrated, opened};
 use crate::conformance::audit::{call, end};
 use crate::conformance::files_model::names;
 use crate::conformance::hosting::{ask, ask_no_more, asked, attached, noted, pass, read};
-use crate::conformance::model::{commit, keeping, stub, version};
+use crate::conformance::model::{commit, keeping, stub, version, waiting_writes};
 use crate::conformance::subscriptions::{at_revision, id, request, write};
 use crate::conformance::{AN_HOUR, Database, carry, holder, new_space, space};
 use testkit::postgres_server::Server;
@@ -42,6 +42,7 @@ async fn take_every_step(store: &dyn Store, held: ContentId, lease: &Lease, from
         versions: ids.clone(),
         records: keys,
         bodies: ids.clone(),
+        ..Wanted::default()
     };
     // As a host does, and so that the first plans are made while there is nothing at all.
     store.open(&held).await.unwrap();
@@ -207,9 +208,15 @@ async fn withhold_and_release(
     let ids: Vec<ContentId> = numbers.clone().map(|it| version(it).id).collect();
     let withheld = Batch {
         withheld: ids.clone(),
+        waiting: waiting_writes(from / count, count),
         ..keeping(numbers.clone().map(version).collect())
     };
     commit(store, lease, held, withheld).await;
+    let wanted = Wanted {
+        waiting: ids.clone(),
+        ..Wanted::default()
+    };
+    assert!(!store.read(&held, &wanted).await.unwrap().waiting.is_empty());
     let page = store.withheld(&held, None, 5).await.unwrap();
     assert_eq!(page, ids[..5]);
     let page = store.withheld(&held, page.last(), 5).await.unwrap();

@@ -1,0 +1,266 @@
+//! Sync with an honest client converges, without periodic hellos, and moves at most three times
+//! the data. Time is simulated.
+
+mod client;
+
+use engine::{EngineConfig, Event, PeerId, PeerMessage};
+use minca_record::constitution::Constitution;
+use minca_record::version::Version;
+use proptest::prelude::*;
+use testkit::pen::key;
+use testkit::shapes::{Clock, Shape};
+
+use crate::support::host::{Host, read};
+use crate::support::responder::did_after;
+use client::Client;
+
+/// A 40 Mbit/s link with a round trip of 20 ms.
+const TICK: u64 = 20;
+const BYTES_PER_TICK: usize = 100_000;
+/// The front-end closes a socket on a larger message.
+const MAX_MESSAGE: usize = 16 << 20;
+/// Shorter than every timeout and periodic hello, so that a stall is never waited out.
+const QUIET: u64 = 20_000;
+
+/// Connects a client until the link is quiet. Returns the bytes moved, stopping above `budget`.
+fn sync(host: &mut Host, client: &mut Client, budget: usize) -> usize {
+    let (mut traffic, mut last_traffic) = (0, host.now);
+    let (mut up_credit, mut down_credit) = (0, 0);
+    let peer = PeerId(1);
+    host.join(1, client.did);
+    client.connect();
+    while host.now < last_traffic + QUIET && traffic <= budget {
+        let before = traffic;
+        host.now += TICK;
+        client.poll(host.now);
+        up_credit = if client.connection.outbox.is_empty() {
+            0
+        } else {
+            up_credit + BYTES_PER_TICK
+        };
+        while let Some(message) = client
+            .connection
+            .outbox
+            .pop_front_if(|it| it.len() <= up_credit)
+        {
+            up_credit -= message.len();
+            traffic += message.len();
+            if message.len() <= MAX_MESSAGE {
+                host.hear(1, &message);
+                continue;
+            }
+            host.event(Event::PeerLeft { peer });
+            host.sent.clear();
+            host.join(1, client.did);
+            client.connect();
+        }
+        loop {
+            while host.step() {}
+            if host.engine.next_wake().is_none_or(|at| at > host.now) {
+                break;
+            }
+            host.event(Event::Tick);
+        }
+        down_credit = if host.sent.is_empty() {
+            0
+        } else {
+            down_credit + BYTES_PER_TICK
+        };
+        while host
+            .sent
+            .first()
+            .is_some_and(|(_, it)| it.len() <= down_credit)
+        {
+            let (_, message) = host.sent.remove(0);
+            let bytes = message.len();
+            down_credit -= bytes;
+            traffic += bytes;
+            host.event(Event::Room { peer, bytes });
+            if let PeerMessage::Sync(message) = read(&message) {
+                client.receive(message, host.now);
+            }
+        }
+        if traffic > before {
+            last_traffic = host.now;
+        }
+    }
+    host.event(Event::PeerLeft { peer });
+    traffic
+}
+
+fn generate(shape: Shape) -> (Constitution, Vec<Version>, usize) {
+    let (space, objects) = shape.generate();
+    let bytes = objects.iter().map(|it| it.canonical().len()).sum();
+    let versions = objects
+        .into_iter()
+        .map(|it| Version::shape(it.into()).unwrap());
+    (space, versions.collect(), bytes)
+}
+
+/// Uploads a history and downloads it to a second client, in both initiator roles. With a seed,
+/// the host's jobs complete in random order and some store calls fail.
+#[allow(clippy::print_stdout, reason = "the ratios show with --no-capture")]
+fn check_with(shape: Shape, config: &EngineConfig, seed: Option<u64>) {
+    let (space, versions, bytes) = generate(shape);
+    for host_initiates in [true, false] {
+        let mut host = Host::with(key(900).did(), &space, config.clone());
+        if let Some(seed) = seed {
+            host.shuffle(seed);
+            host.one_fails_of = Some(20);
+            host.lands_anyway = seed % 2 == 0;
+        }
+        for (direction, held) in [("upload", &versions[..]), ("download", &[])] {
+            let mut client = Client::new(did_after(host.node, host_initiates), host.node, held);
+            let start = host.now;
+            let traffic = sync(&mut host, &mut client, 3 * bytes);
+            let (ratio, millis) = (
+                traffic as f64 / bytes as f64,
+                (host.now - start).saturating_sub(QUIET),
+            );
+            let case = format!(
+                "{direction}, host initiates: {host_initiates}, {ratio:.2}x, {millis} ms, {shape:?}"
+            );
+            println!("{case}");
+            assert!(traffic <= 3 * bytes, "{case}");
+            assert_eq!(host.rows.versions.len(), versions.len(), "{case}");
+            assert_eq!(client.versions.len(), versions.len(), "{case}");
+            assert!(host.rows.waiting.is_empty(), "{case}");
+            assert_eq!(host.limited("asked-too-often"), 0, "{case}");
+        }
+    }
+}
+
+fn check(shape: Shape) {
+    check_with(shape, &EngineConfig::default(), None);
+}
+
+#[test]
+fn one_record_with_2000_versions() {
+    for clock in Clock::ALL {
+        check(Shape {
+            clock,
+            chain: 2_000,
+            ..Shape::default()
+        });
+    }
+}
+
+#[test]
+fn interleaved_records() {
+    for (records, edits) in [(300, 7), (20, 149)] {
+        check(Shape {
+            records,
+            edits,
+            ..Shape::default()
+        });
+    }
+}
+
+#[test]
+fn a_chain_of_1500_access_changes() {
+    for clock in Clock::ALL {
+        check(Shape {
+            clock,
+            writers: 500,
+            ..Shape::default()
+        });
+    }
+}
+
+#[test]
+fn thousands_of_writers() {
+    check(Shape {
+        writers: 2_000,
+        ..Shape::default()
+    });
+}
+
+#[test]
+fn thousands_of_collections() {
+    // The body stands in for the note that real versions carry.
+    for collections in [1_000, 2_500] {
+        check(Shape {
+            records: collections,
+            collections,
+            body_bytes: 800,
+            ..Shape::default()
+        });
+    }
+}
+
+#[test]
+fn a_registry_of_20000_versions_with_6000_on_one_key() {
+    check(Shape {
+        chain: 6_000,
+        records: 2_000,
+        edits: 6,
+        collections: 5,
+        ..Shape::default()
+    });
+}
+
+#[test]
+fn more_versions_than_a_session_or_the_waiting_set_holds() {
+    let small_sessions = EngineConfig {
+        ids_per_peer: 500,
+        rounds_per_session: 4,
+        ..EngineConfig::default()
+    };
+    let small_set = EngineConfig {
+        waiting_bytes: 2 << 20,
+        ..EngineConfig::default()
+    };
+    for config in [small_sessions, small_set] {
+        for clock in Clock::ALL {
+            check_with(
+                Shape {
+                    clock,
+                    chain: 1_600,
+                    ..Shape::default()
+                },
+                &config,
+                None,
+            );
+        }
+    }
+}
+
+#[test]
+fn large_versions_need_several_answers_per_want() {
+    check(Shape {
+        chain: 30,
+        records: 30,
+        body_bytes: 200_000,
+        ..Shape::default()
+    });
+}
+
+#[test]
+fn a_client_that_ignores_the_message_limit_is_asked_for_less() {
+    let (space, versions, bytes) = generate(Shape {
+        records: 200,
+        body_bytes: 90_000,
+        ..Shape::default()
+    });
+    let mut host = Host::new(key(900).did(), &space);
+    let mut client = Client::new(did_after(host.node, true), host.node, &versions);
+    client.message_bytes = usize::MAX;
+    assert!(sync(&mut host, &mut client, 3 * bytes) <= 3 * bytes);
+    assert_eq!(host.rows.versions.len(), versions.len());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 12, max_shrink_iters: 16, ..ProptestConfig::default() })]
+
+    #[test]
+    fn any_honest_history(
+        clock in proptest::sample::select(&Clock::ALL[..]),
+        (chain, writers) in (100..1_200usize, 0..120usize),
+        (records, edits, collections) in (0..60usize, 0..12usize, 1..40usize),
+        versions_per_commit in 20..1_000usize,
+        seed in any::<Option<u64>>(),
+    ) {
+        let shape = Shape { clock, chain, records, edits, collections, writers, body_bytes: 200 };
+        check_with(shape, &EngineConfig { versions_per_commit, ..EngineConfig::default() }, seed);
+    }
+}

@@ -1,0 +1,197 @@
+//! Versions that arrive before their dependencies: durability, limits and stalls.
+
+use engine::{EngineConfig, Event, PeerId, PeerMessage, Stall};
+use minca_record::json::Object;
+use minca_sync::message::{Message, Want};
+use testkit::pen::{Draft, Pen, id_of, key, space, stub_of};
+use testkit::shapes::Shape;
+
+use crate::support::host::Host;
+use crate::support::host_and_pen;
+
+fn limited_to(waiting_bytes: usize) -> EngineConfig {
+    EngineConfig {
+        waiting_bytes,
+        ..EngineConfig::default()
+    }
+}
+
+/// The first versions of `count` records, and an edit of each.
+fn edited(pen: &mut Pen, count: usize) -> (Vec<Object>, Vec<Object>) {
+    (0..count)
+        .map(|n| {
+            let first = pen.write(&Draft::first(&format!("r{n}"), "one"));
+            let edit = pen.write(&Draft::after(&first, Some("two")));
+            (first, edit)
+        })
+        .unzip()
+}
+
+fn send(host: &mut Host, versions: &[Object]) {
+    host.hear_versions(1, versions);
+    host.settle();
+}
+
+fn restart(host: &mut Host) {
+    host.restart(host.node, EngineConfig::default());
+    host.join(1, key(1).did());
+    host.settle();
+}
+
+#[test]
+fn a_history_sent_newest_first_is_kept_after_its_sender_disconnects() {
+    let (_, versions) = Shape {
+        chain: 2_400,
+        ..Shape::default()
+    }
+    .generate();
+    let (mut host, _) = host_and_pen(EngineConfig::default());
+    for message in versions.rchunks(200) {
+        host.hear_versions(1, message);
+    }
+    host.event(Event::PeerLeft { peer: PeerId(1) });
+    host.settle();
+    assert_eq!(host.rows.versions.len(), 2_400);
+    assert!(host.engine.is_idle() && host.rows.waiting.is_empty());
+    assert!(host.commits < 30, "{} commits", host.commits);
+}
+
+#[test]
+fn waiting_versions_survive_a_crash_at_any_step() {
+    let (_, mut versions) = Shape {
+        chain: 6,
+        writers: 2,
+        ..Shape::default()
+    }
+    .generate();
+    let first = [versions.remove(0)];
+    for steps in 0.. {
+        let (mut host, _) = host_and_pen(EngineConfig {
+            versions_per_commit: 4,
+            ..EngineConfig::default()
+        });
+        send(&mut host, &versions);
+        assert!(host.acknowledged(1).is_empty());
+        host.hear_versions(1, &first);
+        let was_interrupted = (0..steps).all(|_| host.step());
+        restart(&mut host);
+        if host.rows.versions.is_empty() {
+            send(&mut host, &first);
+        }
+        assert_eq!(host.rows.versions.len(), 1 + versions.len(), "step {steps}");
+        assert!(host.rows.waiting.is_empty(), "step {steps}");
+        if !was_interrupted {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_stub_never_displaces_a_waiting_body() {
+    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
+    let (firsts, edits) = edited(&mut pen, 1);
+    let stub = stub_of(&edits[0]);
+    for copy in [&stub, &edits[0], &stub] {
+        send(&mut host, std::slice::from_ref(copy));
+    }
+    send(&mut host, &[firsts[0].clone(), stub]);
+    assert!(host.rows.versions[&id_of(&edits[0])].is_whole());
+}
+
+#[test]
+fn neither_strangers_nor_a_larger_account_evict_a_members_versions() {
+    let space = space(&[&key(1), &key(2)], &[]);
+    let mut host = Host::with(key(900).did(), &space, limited_to(80_000));
+    host.join(1, key(11).did());
+    for stranger in 50..90 {
+        send(
+            &mut host,
+            &[Pen::new(key(stranger), &space).remove(&key(20).did(), &[])],
+        );
+    }
+    assert!((1..=10_000).contains(&host.engine.waiting().1));
+    assert_eq!(host.engine.stall(), None);
+
+    let (firsts, edits) = edited(&mut Pen::new(key(1), &space), 10);
+    let (_, flood) = edited(&mut Pen::new(key(2), &space), 200);
+    for versions in [&flood[..100], &edits, &flood[100..]] {
+        send(&mut host, versions);
+    }
+    let (count, bytes) = host.engine.waiting();
+    assert!(bytes <= 80_000);
+    assert_eq!(host.rows.waiting.len(), count);
+    assert_eq!(host.limited("waiting"), 250 - count);
+
+    host.event(Event::GiveBack);
+    assert!(host.engine.waiting().0 < count, "strangers pin no memory");
+    send(&mut host, &firsts);
+    assert_eq!(host.rows.versions.len(), 20);
+}
+
+#[test]
+fn records_are_evicted_before_access_changes() {
+    let (mut host, mut pen) = host_and_pen(limited_to(10_000));
+    let first = pen.assign(&key(20).did(), "guest", true, &[]);
+    let second = pen.assign(&key(21).did(), "guest", true, &[id_of(&first)]);
+    send(&mut host, std::slice::from_ref(&second));
+    send(&mut host, &edited(&mut pen, 10).1);
+    send(&mut host, &[first]);
+    assert!(host.limited("waiting") > 0);
+    assert!(host.rows.versions.contains_key(&id_of(&second)));
+}
+
+#[test]
+fn a_stall_is_reported_with_its_cause_until_the_dependency_is_stored() {
+    for is_refused_first in [true, false] {
+        let (mut host, mut pen) = host_and_pen(EngineConfig::default());
+        let change = pen.assign(&key(20).did(), "guest", true, &[]);
+        let record = pen.write_seeing(&Draft::first("a", "one"), &[id_of(&change)]);
+        let mut damaged = change.clone();
+        damaged.insert("body", "other");
+        if is_refused_first {
+            send(&mut host, &[damaged, record]);
+        } else {
+            send(&mut host, &[record]);
+            assert_eq!(host.engine.stall(), Some(Stall::Missing));
+            assert!(host.take_sent(1).iter().any(|message| {
+                matches!(message, PeerMessage::Sync(Message::Want(want)) if want.ids == [id_of(&change)])
+            }));
+            send(&mut host, &[damaged]);
+        }
+        restart(&mut host);
+        assert_eq!(host.engine.stall(), Some(Stall::Refused));
+        send(&mut host, &[change]);
+        assert_eq!((host.engine.stall(), host.rows.versions.len()), (None, 2));
+    }
+}
+
+#[test]
+fn a_want_is_answered_with_a_prefix_of_one_mebibyte() {
+    let (_, versions) = Shape {
+        records: 8,
+        body_bytes: 300_000,
+        ..Shape::default()
+    }
+    .generate();
+    let (mut host, _) = host_and_pen(EngineConfig::default());
+    send(&mut host, &versions);
+    host.take_sent(1);
+    let ids: Vec<_> = versions.iter().map(id_of).collect();
+    host.hear_sync(
+        1,
+        Message::Want(Want {
+            id: 1u32.into(),
+            ids: ids.clone(),
+        }),
+    );
+    host.settle();
+    let Some(PeerMessage::Sync(Message::Versions(answer))) = host.take_next(1) else {
+        panic!("expected an answer");
+    };
+    let answered: Vec<_> = answer
+        .versions
+        .iter()
+        .map(|it| id_of(it.as_object().unwrap()))
+        .collect();
+    assert_eq!(answered, ids[..3]);
+}
