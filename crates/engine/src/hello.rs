@@ -4,7 +4,7 @@
 //! every commit is announced. During a transfer the sums cannot match, and a hello only makes the
 //! peer reconcile again for versions that are already in flight. Hellos therefore wait for a pause.
 
-use minca_sync::message::{Hello, MAX_HELLO_COLLECTIONS, Message, write_hello};
+use minca_sync::message::{Hello, MAX_HELLO_COLLECTIONS, Message, is_system, write_hello};
 
 use crate::Engine;
 use crate::config::EngineConfig;
@@ -14,6 +14,12 @@ use crate::peer::Peer;
 /// Delays and rate limits count a hello once more for every this many collections, which bounds
 /// hello traffic in bytes.
 const COLLECTIONS_PER_WEIGHT: usize = 50;
+
+/// Hellos sent to a new peer, at most, when the collections do not fit in one.
+const MAX_PAGES: usize = 32;
+
+/// Memory for collection names above which those from earlier hellos are dropped.
+const MAX_QUEUED_NAME_BYTES: usize = 2 << 20;
 
 /// How long a download counts as active after a `want`: a slow round trip.
 const WANT_INTERVAL: Millis = 500;
@@ -27,6 +33,10 @@ pub(crate) struct HelloSchedule {
     reply: Option<Millis>,
     /// When the current transfer counts as paused, unless it continues.
     busy_until: Millis,
+    /// When collections that a full-size hello omits may next be reconciled.
+    next_full_comparison: Millis,
+    /// Whether any hello has been sent.
+    has_greeted: bool,
 }
 
 impl HelloSchedule {
@@ -35,6 +45,8 @@ impl HelloSchedule {
             announcement: now,
             reply: None,
             busy_until: 0,
+            next_full_comparison: 0,
+            has_greeted: false,
         }
     }
 }
@@ -132,6 +144,20 @@ impl Engine {
         let replies_now = reply_at.is_some_and(|at| at <= now || differing.is_empty());
         if initiates {
             differing.retain(|name| peer.sessions.iter().all(|it| it.collection != *name));
+            // A full-size hello may be one page of many, and then says nothing about the rest.
+            let is_page = hello.sums.len() >= MAX_HELLO_COLLECTIONS;
+            if is_page && now < peer.hellos.next_full_comparison {
+                differing.retain(|name| hello.sums.contains_key(name.as_str()));
+                let omitted = peer
+                    .to_begin
+                    .iter()
+                    .filter(|name| !hello.sums.contains_key(name.as_str()));
+                if peer.name_bytes < MAX_QUEUED_NAME_BYTES {
+                    differing.extend(omitted.cloned());
+                }
+            } else {
+                peer.hellos.next_full_comparison = now + self.config.hello_interval;
+            }
             peer.to_begin = differing.into_iter().collect();
         }
         if replies_now {
@@ -174,14 +200,23 @@ impl Engine {
         if !(reply && initiates) {
             peer.hellos.announcement = now + self.config.hello_interval;
         }
-        let holds = self.taking.holds();
-        let sums = self.collections.fingerprints(holds, self.hello_from);
-        let is_cut = sums.len() < self.collections.len();
-        let hello = self.enveloped(|out| write_hello(out, holds, sums, reply));
-        if is_cut {
-            self.hello_from = self.hello_from.wrapping_add(MAX_HELLO_COLLECTIONS / 2);
+        // A peer that initiates learns of collections only from hellos, so it gets all pages at first.
+        let is_first = !std::mem::replace(&mut peer.hellos.has_greeted, true);
+        let pages = if is_first && !initiates { MAX_PAGES } else { 1 };
+        let mut named = 0;
+        for _ in 0..pages {
+            let holds = self.taking.holds();
+            let sums = self.collections.fingerprints(holds, self.hello_from);
+            let system = sums.iter().filter(|(name, _)| is_system(name)).count();
+            let rotating = sums.len() - system;
+            let hello = self.enveloped(|out| write_hello(out, holds, sums, reply));
+            self.hello_from = self.hello_from.wrapping_add(rotating);
+            self.send_enveloped(id, hello);
+            named += rotating;
+            if rotating == 0 || system + named >= self.collections.len() {
+                break;
+            }
         }
-        self.send_enveloped(id, hello);
     }
 
     /// Handles a peer's throttled hello, or sends it the hello that is due.

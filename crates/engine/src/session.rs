@@ -292,11 +292,15 @@ impl Engine {
             Step::Over => return self.end_session(id, session, now),
             Step::Say(_) | Step::TooMuch => {
                 self.count(Count::Limited("session"));
+                let collection = session.collection.clone();
                 self.end_session(id, session, now);
-                // The rest is found in the session that the next hello begins.
+                // The next session starts once these ids have arrived, or else after a hello.
                 let due = now + self.config.silence;
                 if let Some(peer) = self.peers.get_mut(&id) {
                     peer.hello_by(due);
+                    if peer.wants.noted().includes(&collection) {
+                        peer.to_begin.insert(collection);
+                    }
                 }
                 return;
             }
