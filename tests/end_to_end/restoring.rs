@@ -166,7 +166,7 @@ async fn a_space_that_was_held_again_amid_its_deletion_is_restored() {
 }
 
 /// Waits until so many spaces were read back.
-async fn until_all_are_back(kit: &Kit, count: usize) {
+pub async fn until_all_are_back(kit: &Kit, count: usize) {
     let line = format!("minca_host_restored_spaces_total {count}\n");
     let began = std::time::Instant::now();
     while !kit.metrics().await.contains(&line) {
