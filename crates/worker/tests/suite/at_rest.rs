@@ -23,7 +23,7 @@ async fn a_host_at_rest_asks_its_bucket_for_nothing() {
     let held = space(&[&key(1)], &[]);
     host.carry(&held).await;
     host.front.join(1, held.id(), key(1).did()).await;
-    let version = Pen::new(key(1), &held).write(&Draft::first("", "words"));
+    let version = Pen::new(key(1), &held).write(&Draft::first("a", "words"));
     host.front.push(1, &version).await;
     host.front.next_stored(1).await;
     assert!(host.worker.flush().await);

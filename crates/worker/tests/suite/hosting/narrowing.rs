@@ -7,6 +7,7 @@ use bucket::{Bucket, BucketError, Pace, Progress, prove_space};
 use engine::rows::Takes;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
+use minca_record::record_key::owned_key;
 use store::{Reasons, Store};
 use tokio::time::timeout;
 
@@ -61,7 +62,8 @@ async fn what_nobody_asks_for_any_more_leaves_the_database_and_the_bucket() {
         opened.terms.takes == Takes::All
     };
     until(&takes_all).await;
-    let note = owner.record_in("app.notes", "note", Object::new());
+    let key = owned_key(&owner.pen.did.to_string(), "note");
+    let note = owner.record_in("app.notes", &key, Object::new());
     carrier.write(2, &owner, &note).await;
     let own = owner.record("own", Object::new());
     carrier.write(3, &owner, &own).await;
