@@ -1,13 +1,19 @@
 //! Sync messages, written: the payload of a `sync` envelope, appended.
 
-use minca_record::{base64url, content_id::ContentId, hex, json::Value};
+use minca_record::{
+    base64url, content_id::ContentId, hex, json::Value, version::MAX_VERSION_BYTES,
+};
 
 use super::{Holds, RequestId, SYNC_VERSION};
 use crate::sum::FINGERPRINT_BYTES;
 
+/// Collection names up to this many bytes of JSON always fit in a hello.
+const SHORT_NAME_BYTES: usize = 512;
+
 /// A hello. `sums` are those of collections held of which anything is kept; at
 /// most [`MAX_HELLO_COLLECTIONS`](super::MAX_HELLO_COLLECTIONS), or it is
-/// ignored.
+/// ignored. Names over 512 bytes share a budget of [`MAX_VERSION_BYTES`] and are
+/// omitted beyond it, so that the message stays within 16 MiB.
 pub fn write_hello<'a>(
     out: &mut Vec<u8>,
     holds: &Holds,
@@ -21,11 +27,22 @@ pub fn write_hello<'a>(
         Holds::Only(held) => list(out, held, |out, name| string(out, name)),
     }
     out.extend_from_slice(b",\"sums\":{");
-    for (place, (collection, fingerprint)) in sums.into_iter().enumerate() {
-        if place > 0 {
+    let first_entry = out.len();
+    let mut budget = MAX_VERSION_BYTES;
+    for (collection, fingerprint) in sums {
+        let entry = out.len();
+        if entry > first_entry {
             out.push(b',');
         }
         string(out, collection);
+        let length = out.len() - entry;
+        if length > SHORT_NAME_BYTES {
+            if length > budget {
+                out.truncate(entry);
+                continue;
+            }
+            budget -= length;
+        }
         out.push(b':');
         string(out, &hex::encode(&fingerprint));
     }

@@ -210,6 +210,18 @@ fn a_hello_names_at_most_1000_collections() {
 }
 
 #[test]
+fn a_hello_omits_long_names_that_would_exceed_the_message_limit() {
+    // Each NUL takes six bytes in JSON.
+    let (fits, omitted) = ("a".repeat(9 << 20), "\0".repeat(2 << 20));
+    let sums = [fits.as_str(), &omitted, "sys.role"].map(|name| (name, [0; 16]));
+    let Message::Hello(hello) = written(|out| write_hello(out, &Holds::All, sums, false)) else {
+        panic!("no hello");
+    };
+    let lengths: Vec<usize> = hello.sums.keys().map(|name| name.len()).collect();
+    assert_eq!(lengths, [fits.len(), "sys.role".len()]);
+}
+
+#[test]
 fn a_hello_carries_any_collection_name() {
     let long = "é".repeat(10_000);
     let names = ["", "a\0b", &long];
