@@ -226,7 +226,6 @@ fn makes_work(message: &PeerMessage) -> bool {
             Message::Reconcile(_)
                 | Message::Reconciled(_)
                 | Message::Want(_)
-                | Message::WantFile(_)
                 | Message::Versions(_)
                 | Message::PushUpdate(_)
         )

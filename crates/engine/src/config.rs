@@ -39,8 +39,8 @@ pub struct EngineConfig {
     pub files_again_first: Millis,
     /// … up to this long.
     pub files_again_most: Millis,
-    /// `want-file`s of a peer not answered to the end, above which its next message waits.
-    pub file_wants_waiting: usize,
+    /// `want-file`s a peer may have open. Further ones are answered with everything missing.
+    pub max_open_file_requests: usize,
     /// Bytes of a file that may wait to go out to a peer, before anything else said to it.
     pub file_bytes_ahead: usize,
     /// Ids noted of one peer at once: found in sessions, to be asked for, to be sent.
@@ -180,7 +180,7 @@ impl Default for EngineConfig {
             slow_peer_rest: 300_000,
             files_again_first: 30_000,
             files_again_most: 3_600_000,
-            file_wants_waiting: 16,
+            max_open_file_requests: 128,
             file_bytes_ahead: 16 << 10,
             ids_per_peer: 131_072,
             hellos_per_minute: 1_200,

@@ -121,9 +121,6 @@ impl Engine {
                 }
                 may_go && has_room
             }
-            PeerMessage::Sync(Message::WantFile(_)) => {
-                under_way == 0 && peer.serving.len() < self.config.file_wants_waiting
-            }
             // Comparing now would make the peer resend versions that are about to be stored.
             PeerMessage::Sync(Message::Hello(_) | Message::Reconcile(_)) => {
                 under_way == 0 && !(peer.sent_waiting && self.waiting.is_draining())
@@ -222,12 +219,12 @@ impl Engine {
                 self.reconciled(id, reconciled.id, message, now);
             }
             Message::Want(want) => self.answer_want(id, want),
-            Message::WantFile(want) => self.answer_file(id, want),
             // A host writes nothing itself, so that it has no use for who stored what.
             Message::Stored(_) => {}
             // These went to the intake, or were dealt with as they came.
             Message::Versions(_)
             | Message::PushUpdate(_)
+            | Message::WantFile(_)
             | Message::File(_)
             | Message::FileDone(_) => {}
         }
@@ -376,7 +373,7 @@ impl Engine {
         {
             self.to_pump.insert(id);
         }
-        if peer.serving.passed(now) {
+        if peer.serving.due().is_some_and(|due| due <= now) {
             self.to_pump.insert(id);
         }
         if peer.owes_level_hello && peer.level_hello_due <= now {

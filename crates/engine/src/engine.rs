@@ -387,26 +387,18 @@ impl Engine {
         // What changes nothing need not wait for what was said before it.
         match message {
             PeerMessage::Malformed => return self.malformed(id, bytes),
-            PeerMessage::Live => {
-                self.count(Count::Limited("live"));
-                return self.handled(id, bytes);
+            PeerMessage::Live => self.count(Count::Limited("live")),
+            PeerMessage::Ignored => self.count(Count::Limited("ignored")),
+            PeerMessage::Sync(Message::WantFile(want)) => self.answer_file(id, want, now),
+            PeerMessage::Sync(Message::File(message)) => self.file_came(id, message, now),
+            PeerMessage::Sync(Message::FileDone(message)) => self.file_done(id, &message, now),
+            PeerMessage::Sync(_) | PeerMessage::Who(_) => {
+                peer.inbox.push_back((message, bytes));
+                self.to_pump.insert(id);
+                return;
             }
-            PeerMessage::Ignored => {
-                self.count(Count::Limited("ignored"));
-                return self.handled(id, bytes);
-            }
-            PeerMessage::Sync(Message::File(message)) => {
-                self.file_came(id, message, now);
-                return self.handled(id, bytes);
-            }
-            PeerMessage::Sync(Message::FileDone(message)) => {
-                self.file_done(id, &message, now);
-                return self.handled(id, bytes);
-            }
-            PeerMessage::Sync(_) | PeerMessage::Who(_) => {}
         }
-        peer.inbox.push_back((message, bytes));
-        self.to_pump.insert(id);
+        self.handled(id, bytes);
     }
 
     pub(crate) fn handled(&mut self, peer: PeerId, bytes: usize) {

@@ -209,6 +209,8 @@ pub enum Effect {
     File(FileEffect),
     /// Send this to a peer: a whole data message.
     Send { peer: PeerId, message: Bytes },
+    /// Like [`Effect::Send`], but ahead of any ordinary messages still queued for the socket.
+    SendPriority { peer: PeerId, message: Bytes },
     /// The engine is done with so many bytes of what the peer sent.
     Handled { peer: PeerId, bytes: usize },
     /// From now on what the peer said next waits since it, or others at whose expense it is served

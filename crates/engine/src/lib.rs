@@ -69,7 +69,7 @@ pub use event::{
     Answer, Count, Effect, Event, JobId, Lane, Millis, PeerId, PeerMessage, ShownAccount,
     StoreFailure,
 };
-pub use files::{FileEffect, FileEvent, FileKept, FileRead, file_messages};
+pub use files::{FileEffect, FileEvent, FileFrame, FileKept, FileRead, file_frames};
 pub use ledger::Ledger;
 pub use memory::Memory;
 pub use minca_access::Space;

@@ -25,7 +25,7 @@ pub(crate) struct Rates {
     pub(crate) hellos: Rate,
     sessions: Rate,
     wants: Rate,
-    file_wants: Rate,
+    pub(crate) file_wants: Rate,
     pub(crate) whos: Rate,
     /// Sessions it began, newest last, with their rounds so far.
     served: VecDeque<(RequestId, usize)>,
@@ -56,7 +56,6 @@ impl Rates {
     pub(crate) fn take(&mut self, message: &PeerMessage, now: Millis) -> Result<(), Over> {
         let rate = match message {
             PeerMessage::Sync(Message::Want(_)) => &mut self.wants,
-            PeerMessage::Sync(Message::WantFile(_)) => &mut self.file_wants,
             PeerMessage::Sync(Message::Reconcile(reconcile)) => {
                 let most = self.rounds_per_session;
                 let known = self.served.iter_mut().find(|(id, _)| *id == reconcile.id);

@@ -43,6 +43,8 @@ struct Inner {
     /// Whether the others wait for the peer's own allowance.
     is_held_up: bool,
     outgoing: VecDeque<Bytes>,
+    /// Number of priority messages, which are at the front of `outgoing`.
+    priority: usize,
     /// Bytes of `outgoing`, and of what was taken from it and not written yet.
     waiting: usize,
 }
@@ -123,7 +125,7 @@ impl Mailbox {
 
     /// Queues a message for the peer. `false` if that is more than the worker's window
     /// lets it send.
-    pub(crate) fn send(&self, message: Bytes) -> bool {
+    pub(crate) fn send(&self, message: Bytes, has_priority: bool) -> bool {
         let mut inner = self.lock();
         if inner.order.is_some() {
             // It closes; nobody waits for this any more.
@@ -131,7 +133,13 @@ impl Mailbox {
         }
         inner.waiting += message.len();
         let within = inner.waiting <= OUTBOUND_WINDOW + MAX_MESSAGE_BYTES;
-        inner.outgoing.push_back(message);
+        if has_priority {
+            let at = inner.priority;
+            inner.outgoing.insert(at, message);
+            inner.priority += 1;
+        } else {
+            inner.outgoing.push_back(message);
+        }
         drop(inner);
         self.changed.notify_one();
         within
@@ -140,6 +148,7 @@ impl Mailbox {
     pub(crate) fn next_outgoing(&self) -> Option<Bytes> {
         let mut inner = self.lock();
         let message = inner.outgoing.pop_front();
+        inner.priority = inner.priority.saturating_sub(1);
         if inner.outgoing.is_empty() && inner.outgoing.capacity() > KEPT_SLOTS {
             inner.outgoing = VecDeque::new();
         }
@@ -157,6 +166,7 @@ impl Mailbox {
         let mut inner = self.lock();
         let forgotten: usize = inner.outgoing.iter().map(Bytes::len).sum();
         inner.outgoing = VecDeque::new();
+        inner.priority = 0;
         inner.waiting = inner.waiting.saturating_sub(forgotten);
     }
 

@@ -446,7 +446,7 @@ mod tests {
         // What lies between the two is no more than the peer takes at once.
         let (io, mut client) = duplex(piece);
         let (mut peer, _worker) = peer(&config, io);
-        peer.place.mailbox.send(vec![0; MESSAGE].into());
+        peer.place.mailbox.send(vec![0; MESSAGE].into(), false);
         let serving = async {
             loop {
                 if let Err(end) = peer.turn(true, 0, None, None).await {

@@ -24,6 +24,7 @@ fn hand_out(shared: &Shared, message: ToFront) {
         ToFront::Admitted { connection }
         | ToFront::Refused { connection, .. }
         | ToFront::Send { connection, .. }
+        | ToFront::SendPriority { connection, .. }
         | ToFront::Room { connection, .. }
         | ToFront::HeldUp { connection, .. }
         | ToFront::Close { connection, .. } => *connection,
@@ -32,12 +33,13 @@ fn hand_out(shared: &Shared, message: ToFront) {
     let Some(mailbox) = shared.places.mailbox(connection) else {
         return;
     };
+    let has_priority = matches!(message, ToFront::SendPriority { .. });
     match message {
         ToFront::Door { door, .. } => mailbox.answer_door(door),
         ToFront::Admitted { .. } => mailbox.decide(Verdict::Admitted),
         ToFront::Refused { code, .. } => mailbox.decide(Verdict::Refused(code)),
-        ToFront::Send { bytes, .. } => {
-            if !mailbox.send(bytes) {
+        ToFront::Send { bytes, .. } | ToFront::SendPriority { bytes, .. } => {
+            if !mailbox.send(bytes, has_priority) {
                 tracing::error!("the worker sent more than a connection's window");
                 mailbox.order(Order::CloseNow(Close::InternalError.code()));
             }

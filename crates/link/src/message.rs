@@ -83,6 +83,14 @@ pub enum ToFront {
         /// The message.
         bytes: Bytes,
     },
+    /// Like [`ToFront::Send`], but written before any ordinary messages that are still queued.
+    /// Priority messages keep their order and count against the same window.
+    SendPriority {
+        /// The socket.
+        connection: ConnectionId,
+        /// The message.
+        bytes: Bytes,
+    },
     /// The worker is done with this many bytes of what [`ToWorker::Message`] carried.
     Room {
         /// The socket.

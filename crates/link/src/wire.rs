@@ -72,6 +72,7 @@ mod tag {
     pub(super) const ROOM_FOR_FRONT: u8 = 69;
     pub(super) const CLOSE: u8 = 70;
     pub(super) const HELD_UP: u8 = 71;
+    pub(super) const SEND_PRIORITY: u8 = 72;
 
     pub(super) const NOT_HELD: u8 = 0;
     pub(super) const PUBLIC: u8 = 1;
@@ -179,6 +180,9 @@ impl Wire for ToFront {
             }
             Self::Refused { connection, code } => put_code(out, tag::REFUSED, *connection, *code),
             Self::Send { connection, bytes } => put_message(out, tag::SEND, *connection, bytes),
+            Self::SendPriority { connection, bytes } => {
+                put_message(out, tag::SEND_PRIORITY, *connection, bytes);
+            }
             Self::Room { connection, bytes } => {
                 put_room(out, tag::ROOM_FOR_FRONT, *connection, *bytes);
             }
@@ -216,6 +220,10 @@ impl Wire for ToFront {
                 code: fields.code()?,
             },
             tag::SEND => Self::Send {
+                connection: fields.connection()?,
+                bytes: fields.rest()?,
+            },
+            tag::SEND_PRIORITY => Self::SendPriority {
                 connection: fields.connection()?,
                 bytes: fields.rest()?,
             },

@@ -291,10 +291,10 @@ impl Engine {
     pub(crate) fn file_done(&mut self, peer: PeerId, message: &FileDone, now: Millis) {
         self.fetching.heard(peer, now);
         for fetch in &mut self.fetching.files {
-            if let Some(has_all) = fetch.done(peer, message.id) {
+            if let Some(made_progress) = fetch.done(peer, message.id) {
                 let file = fetch.place();
                 self.fetching.answered(peer, message.id, now);
-                if !has_all {
+                if !made_progress {
                     self.fetching.lacks(peer, file);
                 }
                 return;

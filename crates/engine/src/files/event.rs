@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use minca_record::content_id::ContentId;
 use minca_record::files::{ChunkList, NamedFile};
 use minca_sync::message::{Part, WantFile};
 
+use super::serving::FileFrame;
 use crate::event::{JobId, PeerId, StoreFailure};
 use crate::party::Party;
 use crate::rows::{FileToFetch, FilesToFetch, StoredVersion};
@@ -121,7 +121,7 @@ pub enum FileKept {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileRead {
     /// Data messages, ready to be sent, in order.
-    pub messages: Vec<Bytes>,
+    pub messages: Vec<FileFrame>,
     /// Once all that is held was read: what is missing of what was asked for.
     pub missing: Option<Vec<Part>>,
 }

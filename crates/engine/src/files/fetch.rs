@@ -83,6 +83,7 @@ struct Request {
     since: Millis,
     asked: Asked,
     transfer: FileFetch,
+    is_corrupt: bool,
 }
 
 /// What is to be done next for a file.
@@ -279,6 +280,7 @@ impl Fetch {
             since: now,
             asked,
             transfer,
+            is_corrupt: false,
         });
     }
 
@@ -326,7 +328,10 @@ impl Fetch {
         };
         let (part, pieces, digest) = match request.transfer.take(message, list) {
             Took::Dropped | Took::Bytes => return Came::Bytes,
-            Took::Discarded(_) => return Came::Garbage,
+            Took::Discarded(_) => {
+                request.is_corrupt = true;
+                return Came::Garbage;
+            }
             Took::Whole {
                 part,
                 pieces,
@@ -357,13 +362,13 @@ impl Fetch {
         Came::Whole
     }
 
-    /// A peer's last answer: whether it brought all it was asked for. `None` where it wasn't
-    /// asked.
+    /// Ends a request and returns whether it brought data, all valid. If so, the peer is asked again:
+    /// `missing` also lists chunks that did not fit in the reply. `None` for an unknown request.
     pub(super) fn done(&mut self, peer: PeerId, id: RequestId) -> Option<bool> {
         let mut requests = self.requests.iter();
         let at = requests.position(|request| request.peer == peer && request.id == id)?;
         let request = self.requests.swap_remove(at);
-        Some(request.transfer.end().ask_elsewhere.is_empty())
+        Some(!request.is_corrupt && !request.transfer.end().have.is_empty())
     }
 
     /// Takes back what was asked of a peer that is gone.

@@ -17,5 +17,5 @@ mod withheld;
 pub use event::{FileEffect, FileEvent, FileKept, FileRead};
 pub(crate) use fetching::Fetching;
 pub(crate) use serving::Serving;
-pub use serving::file_messages;
+pub use serving::{FileFrame, file_frames};
 pub(crate) use withheld::Withheld;

@@ -130,8 +130,8 @@ impl ReadPace {
         self.due
     }
 
-    /// Whether that has come.
-    pub(super) fn passed(&mut self, now: Millis) -> bool {
-        self.due.take_if(|due| *due <= now).is_some()
+    /// Clears the timer once it has fired.
+    pub(super) fn passed(&mut self, now: Millis) {
+        self.due.take_if(|due| *due <= now);
     }
 }

@@ -1,58 +1,125 @@
-//! Serving files: a few messages at a time between everything else (05 §16.6).
+//! Replies to `want-file` (05 §16.6).
 //!
-//! A `want-file` is answered while the peer's other messages are: its bytes are read as the
-//! socket takes them, and never are more than a few of them before anything else that is to
-//! go out. Where the peer may be sent nothing any more, nothing more is read for it.
+//! The reference client abandons a request after 5 s without a frame or 30 s in total, and ignores
+//! a peer for ten minutes if a request got no frame at all. So requests bypass the peer's inbox,
+//! replies are short and interleaved, and a request that is waiting for anything (the bucket, a
+//! rate limit, other replies, a backlog of versions) gets empty `file` frames as keepalives.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use minca_record::did::Did;
+use minca_record::files::CHUNK;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::{MAX_FILE_BYTES, Part, WantFile, write_file_bytes, write_file_done};
 
 use super::event::{FileEffect, FileRead};
 use super::pace::ReadPace;
 use crate::Engine;
-use crate::event::{JobId, Millis, PeerId};
+use crate::allowance::WORK;
+use crate::event::{Count, Effect, JobId, Millis, PeerId};
 
-/// What a peer asked for of files and hasn't been answered to the end.
+/// Replies streamed concurrently to one peer. With more, none might complete a chunk in time on a
+/// slow link.
+const MAX_ACTIVE: usize = 4;
+
+/// Idle time after which a request gets a keepalive. The rest of the client's 5 s is left for a
+/// large message that is already being written to the socket.
+const KEEPALIVE_AFTER: Millis = 1_000;
+
+/// A reply starts no chunk this long after its request, and gives up on one that stalls this long.
+const REPLY_TIMEOUT: Millis = 20_000;
+
+/// Granularity of the two timers above.
+const SWEEP_INTERVAL: Millis = 500;
+
+/// An encoded `file` message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileFrame {
+    message: Bytes,
+    /// Part and byte offset of the following frame.
+    next: (Part, u64),
+}
+
+/// Encodes `bytes`, which start at byte offset `at` of `part`, as messages from the host `node`.
+pub fn file_frames(
+    node: &Did,
+    want: &WantFile,
+    part: Part,
+    mut at: u64,
+    bytes: &[u8],
+) -> Vec<FileFrame> {
+    let frames = bytes.chunks(MAX_FILE_BYTES).map(|piece| {
+        let message = file_message(node, want, (part, at), piece);
+        at += piece.len() as u64;
+        let next = match part {
+            Part::Chunk(index) if at == CHUNK => (Part::Chunk(index + 1), 0),
+            _ => (part, at),
+        };
+        FileFrame { message, next }
+    });
+    frames.collect()
+}
+
+fn file_message(node: &Did, want: &WantFile, (part, at): (Part, u64), bytes: &[u8]) -> Bytes {
+    write_sync(node, |out| {
+        write_file_bytes(out, want.id, &want.file, part, at, bytes)
+    })
+    .into()
+}
+
+/// A peer's open file requests.
 #[derive(Debug, Default)]
 pub(crate) struct Serving {
-    waiting: VecDeque<WantFile>,
-    current: Option<Served>,
+    /// Not started yet, oldest first.
+    queued: VecDeque<Reply>,
+    /// Being streamed, in round-robin order.
+    active: VecDeque<Reply>,
+    /// A rate limit delays the next reply until then.
+    throttled_until: Option<Millis>,
+    sweep_at: Option<Millis>,
     pace: ReadPace,
 }
 
-/// A `want-file` being answered.
+/// The state of one reply.
 #[derive(Debug)]
-struct Served {
+struct Reply {
     want: WantFile,
     job: JobId,
-    /// The driver reads more of it.
+    requested_at: Millis,
+    expires_at: Millis,
+    last_frame_at: Millis,
+    /// Part and byte offset that the peer expects next.
+    next: (Part, u64),
     is_reading: bool,
-    /// Messages to go out next.
-    ready: VecDeque<Bytes>,
-    /// All was read: this is missing.
+    /// Read and not sent yet.
+    ready: VecDeque<FileFrame>,
+    /// Set when reading has ended: the parts that will not be sent.
     missing: Option<Vec<Part>>,
 }
 
-/// The data messages that some bytes of a part go out in, which begin at `at` in it: what
-/// [`FileRead`] brings. `node` is the host.
-pub fn file_messages(node: &Did, want: &WantFile, part: Part, at: u64, bytes: &[u8]) -> Vec<Bytes> {
-    let pieces = bytes.chunks(MAX_FILE_BYTES).scan(at, |at, piece| {
-        let from = *at;
-        *at += piece.len() as u64;
-        Some((from, piece))
-    });
-    pieces
-        .map(|(from, piece)| {
-            let write = |out: &mut Vec<u8>| {
-                write_file_bytes(out, want.id, &want.file, part, from, piece);
+impl Reply {
+    fn next_frame(&mut self, now: Millis) -> Option<Bytes> {
+        let frame = self.ready.pop_front()?;
+        self.next = frame.next;
+        self.last_frame_at = now;
+        let is_between_chunks = self.next.1 == 0;
+        self.expires_at = REPLY_TIMEOUT
+            + if is_between_chunks {
+                self.requested_at
+            } else {
+                now
             };
-            Bytes::from(write_sync(node, write))
-        })
-        .collect()
+        Some(frame.message)
+    }
+
+    fn is_complete(&self) -> bool {
+        self.ready.is_empty() && self.missing.is_some()
+    }
+
+    fn is_over(&self, now: Millis) -> bool {
+        self.is_complete() || self.expires_at <= now
+    }
 }
 
 impl Serving {
@@ -61,126 +128,212 @@ impl Serving {
         self.pace.wrote(now);
     }
 
-    /// When what it asked for goes on.
+    /// When the next timer fires.
     pub(crate) fn due(&self) -> Option<Millis> {
-        self.pace.due()
+        let timers = [self.pace.due(), self.throttled_until, self.sweep_at];
+        timers.into_iter().flatten().min()
     }
 
-    /// Whether that has come.
-    pub(crate) fn passed(&mut self, now: Millis) -> bool {
-        self.pace.passed(now)
-    }
-
-    /// Requests not answered to the end.
-    pub(crate) fn len(&self) -> usize {
-        self.waiting.len() + usize::from(self.current.is_some())
-    }
-
-    /// Bytes read for the peer and not sent.
+    /// Approximate memory use in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        let ready = self.current.iter().flat_map(|served| &served.ready);
-        ready.map(Bytes::len).sum()
+        let ready = self.active.iter().flat_map(|reply| &reply.ready);
+        let slots = self.queued.capacity() + self.active.capacity();
+        ready.map(|frame| frame.message.len()).sum::<usize>() + slots * size_of::<Reply>()
     }
 
-    /// What is being read for the peer, which is gone.
-    fn end(&mut self) -> Option<JobId> {
-        self.waiting.clear();
-        self.current.take().map(|served| served.job)
+    fn len(&self) -> usize {
+        self.queued.len() + self.active.len()
     }
 }
 
 impl Engine {
-    /// A peer asks for parts of a file.
-    pub(crate) fn answer_file(&mut self, id: PeerId, want: WantFile) {
+    /// Queues a file request, or reports everything as missing if the peer has too many open.
+    pub(crate) fn answer_file(&mut self, id: PeerId, want: WantFile, now: Millis) {
+        let job = self.next_job();
+        let (Some(peer), Some(first)) = (self.peers.get_mut(&id), want.asked.parts().next()) else {
+            return;
+        };
+        if peer.serving.len() >= self.config.max_open_file_requests {
+            self.count(Count::Limited("file-requests"));
+            let missing: Vec<Part> = want.asked.parts().collect();
+            return self.send_file_done(id, &want, &missing);
+        }
+        peer.serving.queued.push_back(Reply {
+            want,
+            job,
+            requested_at: now,
+            expires_at: now + REPLY_TIMEOUT,
+            last_frame_at: now,
+            next: (first, 0),
+            is_reading: false,
+            ready: VecDeque::new(),
+            missing: None,
+        });
+        self.to_pump.insert(id);
+    }
+
+    /// Advances a peer's replies as far as its socket and rate limits allow.
+    pub(crate) fn serve_files(&mut self, id: PeerId, now: Millis) {
+        let Some(peer) = self.peers.get_mut(&id) else {
+            return;
+        };
+        let due = peer.serving.due();
+        if due.is_none() && peer.serving.len() == 0 {
+            return;
+        }
+        let mut serving = std::mem::take(&mut peer.serving);
+        self.send_frames(id, &mut serving, now);
+        self.finish_replies(id, &mut serving, now);
+        self.start_replies(id, &mut serving, now);
+        self.read_ahead(id, &mut serving, now);
+        if serving.sweep_at.is_some_and(|at| at <= now) {
+            self.send_keepalives(id, &mut serving, now);
+        }
+        serving.sweep_at = (serving.len() > 0).then(|| (now + 1).next_multiple_of(SWEEP_INTERVAL));
+        self.is_wake_stale |= serving.due() != due;
         if let Some(peer) = self.peers.get_mut(&id) {
-            peer.serving.waiting.push_back(want);
-            self.to_pump.insert(id);
+            peer.serving = serving;
         }
     }
 
-    /// Goes on with what a peer asked for of files, as far as its socket takes it.
-    pub(crate) fn serve_files(&mut self, id: PeerId, now: Millis) {
-        loop {
+    /// Sends data only while the socket is nearly drained, so that files never delay sync.
+    fn send_frames(&mut self, id: PeerId, serving: &mut Serving, now: Millis) {
+        let can_send = |reply: &Reply| !reply.ready.is_empty() && !reply.is_over(now);
+        while let Some(peer) = self.peers.get(&id)
+            && peer.unsent < self.config.file_bytes_ahead
+            && let Some(at) = serving.active.iter().position(can_send)
+            && let Some(mut reply) = serving.active.remove(at)
+        {
+            if let Some(message) = reply.next_frame(now) {
+                self.send_priority(id, message);
+            }
+            serving.active.push_back(reply);
+        }
+    }
+
+    fn finish_replies(&mut self, id: PeerId, serving: &mut Serving, now: Millis) {
+        while let Some(at) = serving.active.iter().position(|reply| reply.is_over(now))
+            && let Some(reply) = serving.active.remove(at)
+        {
+            self.do_with_file(FileEffect::Close { job: reply.job });
+            self.finish_reply(id, reply);
+        }
+        while let Some(reply) = serving.queued.pop_front_if(|reply| reply.is_over(now)) {
+            self.finish_reply(id, reply);
+        }
+    }
+
+    fn finish_reply(&mut self, id: PeerId, reply: Reply) {
+        let missing = if reply.is_complete() {
+            reply.missing.unwrap_or_default()
+        } else {
+            self.count(Count::Limited("file-reply-timeout"));
+            let asked = reply.want.asked.parts();
+            asked.filter(|part| *part >= reply.next.0).collect()
+        };
+        self.send_file_done(id, &reply.want, &missing);
+    }
+
+    fn start_replies(&mut self, id: PeerId, serving: &mut Serving, now: Millis) {
+        let was_throttled = serving.throttled_until.take().is_some();
+        while serving.active.len() < MAX_ACTIVE && !serving.queued.is_empty() {
+            let payer = self.payer(id);
             let Some(peer) = self.peers.get_mut(&id) else {
                 return;
             };
-            let Some(served) = &mut peer.serving.current else {
-                let Some(want) = peer.serving.waiting.pop_front() else {
-                    return;
-                };
-                self.begin_serving(id, want);
+            let by_rate = (peer.rates.file_wants.free_at(), "asked-too-often");
+            let (free_at, limit) = by_rate.max((self.allowances.free_at(&payer), WORK));
+            if free_at > now {
+                serving.throttled_until = Some(free_at);
+                if !was_throttled {
+                    self.count(Count::Limited(limit));
+                }
+                return;
+            }
+            peer.rates.file_wants.take(now);
+            let Some(mut reply) = serving.queued.pop_front() else {
                 return;
             };
-            if peer.unsent >= self.config.file_bytes_ahead {
-                return;
-            }
-            if let Some(message) = served.ready.pop_front() {
-                self.send_enveloped(id, message);
-                continue;
-            }
-            if let Some(missing) = served.missing.take() {
-                let (want, job) = (served.want.clone(), served.job);
-                peer.serving.current = None;
-                self.do_with_file(FileEffect::Close { job });
-                self.send(id, |out| {
-                    write_file_done(out, want.id, &want.file, &missing);
-                });
-                continue;
-            }
-            if served.is_reading {
-                return;
-            }
-            let due = peer.serving.pace.due();
-            if !peer.serving.pace.may_read(now) {
-                self.is_wake_stale |= peer.serving.pace.due() != due;
-                return;
-            }
-            served.is_reading = true;
-            let job = served.job;
-            self.do_with_file(FileEffect::Read { peer: id, job });
-            return;
-        }
-    }
-
-    fn begin_serving(&mut self, id: PeerId, want: WantFile) {
-        let job = self.next_job();
-        self.do_with_file(FileEffect::Open {
-            party: self.party(id),
-            peer: id,
-            job,
-            want: want.clone(),
-        });
-        if let Some(peer) = self.peers.get_mut(&id) {
-            peer.serving.current = Some(Served {
-                want,
-                job,
-                is_reading: true,
-                ready: VecDeque::new(),
-                missing: None,
+            self.do_with_file(FileEffect::Open {
+                party: payer.party,
+                peer: id,
+                job: reply.job,
+                want: WantFile {
+                    asked: reply.want.asked.capped(),
+                    ..reply.want
+                },
             });
+            reply.is_reading = true;
+            serving.active.push_back(reply);
         }
     }
 
-    /// More of a file was read for a peer.
+    fn read_ahead(&mut self, id: PeerId, serving: &mut Serving, now: Millis) {
+        serving.pace.passed(now);
+        for reply in &mut serving.active {
+            if reply.ready.is_empty() && !reply.is_reading && serving.pace.may_read(now) {
+                reply.is_reading = true;
+                let job = reply.job;
+                self.do_with_file(FileEffect::Read { peer: id, job });
+            }
+        }
+    }
+
+    fn send_keepalives(&mut self, id: PeerId, serving: &mut Serving, now: Millis) {
+        for reply in serving.active.iter_mut().chain(&mut serving.queued) {
+            if reply.last_frame_at + KEEPALIVE_AFTER <= now {
+                reply.last_frame_at = now;
+                self.send_priority(id, file_message(&self.node, &reply.want, reply.next, &[]));
+            }
+        }
+    }
+
+    fn send_file_done(&mut self, id: PeerId, want: &WantFile, missing: &[Part]) {
+        let message = self.enveloped(|out| write_file_done(out, want.id, &want.file, missing));
+        self.send_priority(id, message);
+    }
+
+    /// Every frame of a reply has priority, which keeps them in order among themselves.
+    fn send_priority(&mut self, id: PeerId, message: Bytes) {
+        if let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.is_open()) {
+            peer.unsent += message.len();
+            self.effects
+                .push(Effect::SendPriority { peer: id, message });
+        }
+    }
+
+    /// Takes the result of a read. Ignored if the reply has ended meanwhile.
     pub(super) fn file_read(&mut self, id: PeerId, job: JobId, read: FileRead) {
         let peer = self.peers.get_mut(&id);
-        let served = peer.and_then(|peer| peer.serving.current.as_mut());
-        let Some(served) = served.filter(|served| served.job == job) else {
+        let mut active = peer.into_iter().flat_map(|peer| &mut peer.serving.active);
+        let Some(reply) = active.find(|reply| reply.job == job) else {
             return;
         };
-        served.is_reading = false;
-        served.missing = read.missing;
-        let bytes = read.messages.iter().map(Bytes::len).sum();
-        served.ready.extend(read.messages);
+        reply.is_reading = false;
+        reply.missing = read.missing;
+        if let Some(missing) = &mut reply.missing {
+            let capped = reply.want.asked.capped();
+            missing.extend(
+                reply
+                    .want
+                    .asked
+                    .parts()
+                    .filter(|part| !capped.includes(*part)),
+            );
+        }
+        let bytes = read.messages.iter().map(|frame| frame.message.len()).sum();
+        reply.ready.extend(read.messages);
         self.served_file(id, bytes);
         self.to_pump.insert(id);
     }
 
-    /// A peer is gone, or may be sent nothing any more: nothing is read for it.
+    /// Drops the requests of a peer that left or may no longer be sent anything.
     pub(crate) fn stop_serving(&mut self, id: PeerId) {
-        let peer = self.peers.get_mut(&id);
-        if let Some(job) = peer.and_then(|peer| peer.serving.end()) {
-            self.do_with_file(FileEffect::Close { job });
+        let Some(peer) = self.peers.get_mut(&id) else {
+            return;
+        };
+        for reply in std::mem::take(&mut peer.serving).active {
+            self.do_with_file(FileEffect::Close { job: reply.job });
         }
     }
 }

@@ -13,6 +13,10 @@ use super::{NotTaken, RequestId, request_id};
 /// Chunks one `want-file` may ask for (05 §16.6).
 pub const MAX_CHUNKS_ASKED: u32 = 64;
 
+/// Chunks sent in one reply, as by the reference node. The rest are listed as `missing`, and the
+/// requester asks again.
+pub const MAX_CHUNKS_PER_REPLY: u32 = 4;
+
 /// Bytes of one `file` message, before base64url (05 §16.6).
 pub const MAX_FILE_BYTES: usize = 24_000;
 
@@ -81,6 +85,15 @@ impl Asked {
             Self::List => (None, Some(Part::List)),
         };
         chunks.into_iter().flatten().map(Part::Chunk).chain(list)
+    }
+
+    /// The prefix that fits in one reply: at most [`MAX_CHUNKS_PER_REPLY`] chunks.
+    pub fn capped(&self) -> Self {
+        let Self::Chunks(range) = self else {
+            return Self::List;
+        };
+        let last = range.start().saturating_add(MAX_CHUNKS_PER_REPLY - 1);
+        Self::Chunks(*range.start()..=last.min(*range.end()))
     }
 
     /// Whether `part` was asked for.

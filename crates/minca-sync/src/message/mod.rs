@@ -13,7 +13,10 @@ mod write_file;
 
 use minca_record::json::{Object, Value};
 
-pub use file::{Asked, FileBytes, FileDone, MAX_CHUNKS_ASKED, MAX_FILE_BYTES, Part, WantFile};
+pub use file::{
+    Asked, FileBytes, FileDone, MAX_CHUNKS_ASKED, MAX_CHUNKS_PER_REPLY, MAX_FILE_BYTES, Part,
+    WantFile,
+};
 pub use hello::{Hello, Holds, MAX_HELLO_COLLECTIONS, is_system};
 pub use id::RequestId;
 pub use reconcile::{MAX_NEGENTROPY_BYTES, Reconcile, Reconciled, Says};

@@ -1,6 +1,6 @@
 //! Reading files from the bucket for a peer, as fast as its socket takes them.
 //!
-//! One request to the bucket brings all the chunks a `want-file` asks for. What came of it
+//! One request to the bucket brings all the chunks of one reply. What came of it
 //! becomes messages a few at a time, so that a slow peer costs little more than its place, and in
 //! turns, so that whoever asks for little doesn't wait for whoever asks for much, or from many
 //! sockets.
@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use bucket::{BucketError, FilePlace};
 use bytes::{Bytes, BytesMut};
-use engine::{FileRead, file_messages};
+use engine::{FileFrame, FileRead, file_frames};
 use futures::stream::{BoxStream, StreamExt};
 use minca_record::files::{CHUNK, ChunkList, chunk_count, chunk_len};
 use minca_sync::message::{Asked, MAX_FILE_BYTES, Part, WantFile};
@@ -146,7 +146,7 @@ impl FileReader {
     }
 
     /// Some messages of the chunks; `None` once there are no more to be had.
-    async fn read_on(&mut self) -> Option<Vec<Bytes>> {
+    async fn read_on(&mut self) -> Option<Vec<FileFrame>> {
         loop {
             let State::Chunks {
                 file,
@@ -223,7 +223,7 @@ impl FileReader {
 
     /// Messages of some bytes of a part, once it is their turn. In a task of its own: no place is to
     /// wait until the space's task has time for it. `None` where that panicked.
-    async fn messages(&mut self, part: Part, at: u64, bytes: Bytes) -> Option<Vec<Bytes>> {
+    async fn messages(&mut self, part: Part, at: u64, bytes: Bytes) -> Option<Vec<FileFrame>> {
         let (shared, from) = (Arc::clone(&self.shared), self.from);
         let want = self.want.clone();
         let making = async move {
@@ -231,7 +231,7 @@ impl FileReader {
             let served = shared.metrics.file_bytes.with_label_values(&["served"]);
             served.inc_by(bytes.len() as u64);
             let began = Instant::now();
-            let messages = file_messages(&shared.node, &want, part, at, &bytes);
+            let messages = file_frames(&shared.node, &want, part, at, &bytes);
             place.rest(began.elapsed());
             messages
         };

@@ -151,6 +151,10 @@ impl SpaceTask {
                 )
                 .await;
             }
+            Effect::SendPriority { peer, message } => {
+                let (connection, bytes) = (connection_of(peer), message);
+                say(&self.to_front, ToFront::SendPriority { connection, bytes }).await;
+            }
             Effect::Handled {
                 peer: PeerId::BUCKET,
                 ..

@@ -1,6 +1,7 @@
 //! Fetching files from a peer (05 §16.6): several `want-file`s in flight, each chunk checked and put
 //! away as it comes.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 
@@ -8,7 +9,7 @@ use minca_record::did::Did;
 use minca_record::files::{ChunkList, FileId, NamedFile, chunk_count};
 use minca_sync::files::{FileFetch, Took};
 use minca_sync::message::{
-    Asked, FileBytes, FileDone, MAX_CHUNKS_ASKED, MAX_FILE_BYTES, Part, RequestId, WantFile,
+    Asked, FileBytes, FileDone, MAX_CHUNKS_PER_REPLY, MAX_FILE_BYTES, Part, RequestId, WantFile,
     write_want_file,
 };
 use thiserror::Error;
@@ -18,9 +19,6 @@ use crate::files::FileStore;
 
 /// `want-file`s in flight with one peer.
 const REQUESTS: usize = 4;
-
-/// Chunks they ask for together: what a peer begins and never ends takes 16 MiB at most.
-const CHUNKS: u32 = MAX_CHUNKS_ASKED;
 
 /// Why a file wasn't fetched from a peer. What came of it stays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -58,13 +56,11 @@ struct Fetching {
     named: NamedFile,
     /// None before it came, or before the chunk of a file that has one.
     list: Option<ChunkList>,
-    /// The chunks that weren't asked for yet; some may be here.
-    chunks: Range<u32>,
+    /// Chunks still to be requested, unless they are already stored.
+    chunks: BTreeSet<u32>,
     in_flight: Vec<FileFetch>,
     /// Chunks that came.
     came: usize,
-    /// The peer lacks some of what it was asked for.
-    is_lacking: bool,
 }
 
 impl Fetches {
@@ -76,14 +72,6 @@ impl Fetches {
     fn in_flight(&self) -> usize {
         let each = self.fetching.iter();
         each.map(|fetching| fetching.in_flight.len()).sum()
-    }
-
-    fn chunks_in_flight(&self) -> u32 {
-        let requests = self
-            .fetching
-            .iter()
-            .flat_map(|fetching| &fetching.in_flight);
-        requests.map(|request| chunks_asked(request.asked())).sum()
     }
 
     /// The file a request is for, and which of its requests.
@@ -127,10 +115,9 @@ impl Sync {
             peer.fetches.fetching.push(Fetching {
                 named,
                 list,
-                chunks: chunks.unwrap_or(0..count.unwrap_or_default()),
+                chunks: chunks.unwrap_or(0..count.unwrap_or_default()).collect(),
                 in_flight: Vec::new(),
                 came: 0,
-                is_lacking: false,
             });
             match here {
                 Err(error) => {
@@ -197,7 +184,12 @@ impl Sync {
             return;
         };
         let ended = fetching.in_flight.remove(request).end();
-        fetching.is_lacking |= !ended.ask_elsewhere.is_empty();
+        // The peer may have capped its reply: ask again as long as replies bring something.
+        for part in ended.ask_elsewhere {
+            if let Part::Chunk(index) = part {
+                fetching.chunks.insert(index);
+            }
+        }
         peer.fetches.heard(MAX_FILE_BYTES, self.now);
         // Who has nothing of what was asked for isn't asked for all the rest.
         if ended.have.is_empty() {
@@ -244,12 +236,11 @@ impl Sync {
             return;
         };
         let mut room = REQUESTS.saturating_sub(peer.fetches.in_flight());
-        let mut chunks = CHUNKS.saturating_sub(peer.fetches.chunks_in_flight());
         let mut over = Vec::new();
         for fetching in &mut peer.fetches.fetching {
             let file = fetching.named.id;
-            while room > 0 && chunks > 0 {
-                let asked = match fetching.next_to_ask(chunks, &mut *self.files) {
+            while room > 0 {
+                let asked = match fetching.next_to_ask(&mut *self.files) {
                     Ok(Some(asked)) => asked,
                     Ok(None) => break,
                     Err(error) => {
@@ -258,7 +249,6 @@ impl Sync {
                     }
                 };
                 room -= 1;
-                chunks -= chunks_asked(&asked);
                 self.last_request += 1;
                 let id = RequestId::from(self.last_request);
                 let mut payload = Vec::new();
@@ -269,11 +259,7 @@ impl Sync {
                 fetching.in_flight.push(request);
             }
             if fetching.in_flight.is_empty() && fetching.chunks.is_empty() {
-                let ended = match fetching.is_lacking {
-                    true => Err(NotFetched::Missing),
-                    false => Ok(()),
-                };
-                over.push((file, ended));
+                over.push((file, Ok(())));
             }
         }
         for (file, ended) in over {
@@ -282,31 +268,23 @@ impl Sync {
     }
 }
 
-fn chunks_asked(asked: &Asked) -> u32 {
-    match asked {
-        Asked::Chunks(chunks) => chunks.end() - chunks.start() + 1,
-        Asked::List => 0,
-    }
-}
-
 impl Fetching {
-    /// What to ask for next; `None` where there is nothing, or not yet. As many chunks as may be, at most
-    /// `most`: a host asks its bucket once for each `want-file`.
-    fn next_to_ask(&mut self, most: u32, files: &mut dyn FileStore) -> io::Result<Option<Asked>> {
+    /// The next request, sized to fit in one reply. `None` if there is nothing to request now.
+    fn next_to_ask(&mut self, files: &mut dyn FileStore) -> io::Result<Option<Asked>> {
         if self.list.is_none() && chunk_count(self.named.size) != Some(1) {
             return Ok(self.in_flight.is_empty().then_some(Asked::List));
         }
         let file = self.named.id;
-        while let Some(first) = self.chunks.next() {
+        while let Some(first) = self.chunks.pop_first() {
             if files.has(&file, first)? {
                 continue;
             }
             let mut last = first;
-            while last - first + 1 < most
-                && !self.chunks.is_empty()
-                && !files.has(&file, self.chunks.start)?
+            while last - first + 1 < MAX_CHUNKS_PER_REPLY
+                && self.chunks.remove(&(last + 1))
+                && !files.has(&file, last + 1)?
             {
-                last = self.chunks.next().unwrap_or(last);
+                last += 1;
             }
             return Ok(Some(Asked::Chunks(first..=last)));
         }

@@ -87,6 +87,10 @@ impl Sync {
                 serving.served.entry(file).or_default().insert(*index);
             }
             answer.sending = None;
+            // Round-robin by chunk, so that only one chunk is in memory.
+            if !answer.to_look_at.is_empty() {
+                serving.answers.rotate_left(1);
+            }
         }
         Some(payload)
     }
@@ -113,11 +117,12 @@ impl Sync {
             return;
         };
         let answers = &mut peer.serving.answers;
-        let parts = want.asked.parts();
-        let (to_look_at, missing) = match is_served && answers.len() < MAX_WAITING {
-            true => (parts.collect(), Vec::new()),
-            false => (VecDeque::new(), parts.collect()),
-        };
+        let is_served = is_served && answers.len() < MAX_WAITING;
+        let capped = want.asked.capped();
+        let (to_look_at, missing): (Vec<_>, _) = want
+            .asked
+            .parts()
+            .partition(|part| is_served && capped.includes(*part));
         if to_look_at.is_empty() && self.serves_files != ServesFiles::Never {
             let mut payload = Vec::new();
             write_file_done(&mut payload, want.id, &want.file, &missing);
@@ -126,7 +131,7 @@ impl Sync {
         }
         answers.push_back(Answer {
             want,
-            to_look_at,
+            to_look_at: to_look_at.into(),
             missing,
             sending: None,
         });
