@@ -95,15 +95,16 @@ fn client(message: Frame<'_>) {
             pin,
         };
         if let Ok(challenge) = read_challenge(message, &view) {
-            assert!(pin.is_none_or(|pin| *pin == challenge.node));
-            let written = write_challenge(&challenge.node, &challenge.nonce);
+            let read_key = challenge.read_key.as_ref();
+            let written = write_challenge(&challenge.node, &challenge.nonce, read_key);
             let again = read_challenge(Frame::Text(written.as_bytes()), &view);
             assert_eq!(again, Ok(challenge));
         }
         let challenge = Challenge {
             node: *node,
             nonce: Nonce([0xA0; 16]),
+            read_key: None,
         };
-        let _ = check_welcome(message, &view, &challenge);
+        let _ = check_welcome(message, &view, &challenge, 0);
     }
 }

@@ -37,6 +37,8 @@ pub struct FrontConfig {
     pub trusted_proxy: Option<TrustedProxy>,
     /// Addresses that are treated as one that is over its limits.
     pub suspended: SuspendedAddresses,
+    /// Omits `readKey` from the challenge (04 §5.3).
+    pub hide_read_key: bool,
     /// What sockets may cost.
     pub limits: Limits,
     /// What sockets may wait for.

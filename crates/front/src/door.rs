@@ -101,6 +101,7 @@ mod tests {
         let challenge = Challenge {
             node: identity.did,
             nonce,
+            read_key: None,
         };
         let hello = write_hello(&client, &challenge, &session, &[&read], None);
         let claim = Claim {
@@ -111,7 +112,7 @@ mod tests {
         };
         let proven = claim.check(&identity)?;
         let welcome = Frame::Text(proven.welcome.as_bytes());
-        assert_eq!(check_welcome(welcome, &client, &challenge), Ok(()));
+        assert_eq!(check_welcome(welcome, &client, &challenge, 0), Ok(()));
         assert_eq!(proven.peer, did);
         Ok(proven)
     }

@@ -18,6 +18,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
+/// After this long the challenge is sent without `readKey`, which few clients need.
+const READ_KEY_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Takes the socket through the handshake. When this ends well the peer is admitted and
 /// its welcome is queued.
 pub(crate) async fn admit<S>(
@@ -84,7 +87,18 @@ where
         return Err(End::close(Close::MissingSpace));
     };
     let nonce = fresh_nonce().ok_or(End::close(Close::InternalError))?;
-    let challenge = write_challenge(&node, &nonce);
+    // An invalid space id is looked up like any other, so that it takes as long.
+    let asked = space_to_ask(&space);
+    let mut read_key = None;
+    if !peer.shared.hide_read_key {
+        let timeout = waits.door.min(READ_KEY_TIMEOUT);
+        if let Some(DoorAnswer::Private { read_key: key }) =
+            look_up(peer, link, asked, timeout).await?
+        {
+            read_key = Some(key);
+        }
+    }
+    let challenge = write_challenge(&node, &nonce, read_key.as_ref());
     peer.socket.queue_text(challenge);
 
     // Steps 3 and 4.
@@ -96,17 +110,8 @@ where
     let hello = hello.map_err(End::close)?;
     drop(message);
 
-    // Steps 5 and 6. What is no space is asked about like one.
-    let asked = space_to_ask(&space);
-    let ask = ToWorker::Ask {
-        ask: peer.place.connection.0,
-        space: asked,
-    };
-    let deadline = Instant::now() + waits.door;
-    let mut answer = None;
-    if say(peer, link, ask, deadline).await? {
-        answer = until(peer, deadline, |peer| peer.place.mailbox.take_door()).await?;
-    }
+    // Steps 5 and 6. The key may have changed since the challenge.
+    let answer = look_up(peer, link, asked, waits.door).await?;
     let answer = answer.unwrap_or_else(|| {
         tracing::error!("the worker did not say what a proof is judged against");
         DoorAnswer::NotHeld
@@ -119,6 +124,24 @@ where
     };
     let proof = check(peer, claim).await?;
     Ok((asked, proof))
+}
+
+/// Asks the worker for a space's read policy. `None` on timeout or if the link is down.
+async fn look_up<S>(
+    peer: &mut Peer<S>,
+    link: &LinkSender<ToWorker>,
+    space: ContentId,
+    timeout: Duration,
+) -> Result<Option<DoorAnswer>, End>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let ask = peer.place.connection.0;
+    let deadline = Instant::now() + timeout;
+    if !say(peer, link, ToWorker::Ask { ask, space }, deadline).await? {
+        return Ok(None);
+    }
+    until(peer, deadline, |peer| peer.place.mailbox.take_door()).await
 }
 
 /// The first whole message; [`Close::NoHello`] if none comes in time.

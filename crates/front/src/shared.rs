@@ -33,6 +33,7 @@ pub(crate) struct Shared {
     pub(crate) waits: Waits,
     pub(crate) trusted_proxy: Option<TrustedProxy>,
     pub(crate) suspended: SuspendedAddresses,
+    pub(crate) hide_read_key: bool,
     pub(crate) identity: HostIdentity,
     pub(crate) link: LinkSender<ToWorker>,
     pub(crate) metrics: FrontMetrics,
@@ -60,6 +61,7 @@ impl Shared {
             waits: config.waits,
             trusted_proxy: config.trusted_proxy.clone(),
             suspended: config.suspended.clone(),
+            hide_read_key: config.hide_read_key,
             identity,
             link,
             places: Arc::new(Places::new(

@@ -80,6 +80,11 @@ impl Note {
         self.issuer
     }
 
+    /// Whether the note delegates everything: command `/` with an empty policy (04 §5.2).
+    pub fn is_unrestricted(&self) -> bool {
+        self.command.as_str() == Some("/") && self.policy.is_empty()
+    }
+
     /// The key that may act.
     pub fn audience(&self) -> Did {
         self.audience

@@ -18,6 +18,7 @@ impl Config {
             extra_routes: None,
             trusted_proxy: trusted_proxy(&self.proxy),
             suspended: SuspendedAddresses::default(),
+            hide_read_key: !self.challenge_read_key,
             limits: limits(&self.limits),
             waits: waits(&self.limits),
         }
@@ -150,6 +151,14 @@ mod tests {
             assert_ne!(before, after, "{key}");
             assert_eq!(after.matches("77777").count(), 1, "{key}: {after}");
         }
+    }
+
+    #[test]
+    fn the_read_key_is_named_unless_turned_off() {
+        let mut config = super::super::load::defaults();
+        assert!(!config.front().hide_read_key);
+        config.challenge_read_key = false;
+        assert!(config.front().hide_read_key);
     }
 
     #[test]

@@ -63,6 +63,18 @@ pub struct Config {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) host_key: Option<PathBuf>,
 
+    /// Whether the handshake names a private space's current public read key. This lets devices
+    /// reconnect after missed key changes, but shows anyone who knows the space's id that it is
+    /// hosted here and when its key changes
+    #[arg(
+        id = "challenge-read-key",
+        long = "challenge-read-key",
+        value_name = "BOOLEAN",
+        action = clap::ArgAction::Set,
+        default_value_t = true
+    )]
+    pub challenge_read_key: bool,
+
     /// Seconds a space without peers stays open
     #[arg(
         id = "space-idle-seconds",

@@ -13,7 +13,7 @@ use minca_sync::close::Close;
 use minca_sync::envelope::MAX_MESSAGE_BYTES;
 use minca_sync::frame::Frame;
 use minca_sync::handshake::{
-    ClientView, HELLO_WAIT_MS, Nonce, check_welcome, read_challenge, write_hello,
+    ClientView, HELLO_WAIT_MS, Nonce, WelcomeError, check_welcome, read_challenge, write_hello,
 };
 use rustls::pki_types::CertificateDer;
 use thiserror::Error;
@@ -25,6 +25,7 @@ use tokio_tungstenite::tungstenite::{self, Message};
 
 use super::redial::Ended;
 use super::stream::{self, AHEAD, Stream};
+use crate::clock::UnixTime;
 
 /// What is waited for at most, for each of: TCP and TLS and the upgrade together, the challenge,
 /// the welcome.
@@ -145,7 +146,7 @@ pub(super) async fn dial(url: &NodeUrl, caller: &Caller<'_>) -> Result<(Socket, 
     let mut socket = within("the upgrade", upgrade(url, caller)).await?;
     let did = caller.session.did();
     let pin = url.pin();
-    let mut view = ClientView {
+    let view = ClientView {
         did: &did,
         space: caller.space,
         nonce: &caller.nonce,
@@ -157,23 +158,23 @@ pub(super) async fn dial(url: &NodeUrl, caller: &Caller<'_>) -> Result<(Socket, 
         Ok(challenge) => challenge,
         Err(close) => {
             close_with(&mut socket, close).await;
-            view.pin = None;
-            return Err(match (read_challenge(as_frame(&message), &view), pin) {
-                (Ok(challenge), Some(pin)) if challenge.node != pin => DialError::Pin {
-                    pin: Box::new(pin),
-                    found: Box::new(challenge.node),
-                },
-                _ => DialError::Challenge,
-            });
+            return Err(DialError::Challenge);
         }
     };
     let hello = write_hello(&view, &challenge, caller.session, &caller.read_keys, None);
     socket.send(Message::text(hello)).await?;
 
     let message = within("the welcome", next_message(&mut socket)).await?;
-    if let Err(close) = check_welcome(as_frame(&message), &view, &challenge) {
-        close_with(&mut socket, close).await;
-        return Err(DialError::Welcome);
+    let now = UnixTime::now().seconds();
+    if let Err(error) = check_welcome(as_frame(&message), &view, &challenge, now) {
+        close_with(&mut socket, Close::ProtocolError).await;
+        return Err(match (error, pin) {
+            (WelcomeError::PinMismatch, Some(pin)) => DialError::Pin {
+                pin: Box::new(pin),
+                found: Box::new(challenge.node),
+            },
+            _ => DialError::Welcome,
+        });
     }
     Ok((socket, challenge.node))
 }

@@ -22,6 +22,11 @@ pub struct Policy {
 }
 
 impl Policy {
+    /// Whether the policy has no statements.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.statements.is_empty()
+    }
+
     /// Reads a policy; anything not exactly in the language makes all of it ill-formed.
     pub fn read(value: &Value) -> Result<Policy, PolicyError> {
         let list = value.as_array().ok_or(PolicyError::NoList)?;

@@ -3,6 +3,7 @@
 use minca_record::{
     did::Did,
     json::{Object, Value},
+    note::Note,
     signature::parse_signature,
 };
 
@@ -18,7 +19,7 @@ pub struct ClientView<'a> {
     pub space: &'a str,
     /// The nonce of its hello.
     pub nonce: &'a Nonce,
-    /// The DID the node must have; `None` where any that proves itself will do.
+    /// The node's DID or that of its account; `None` accepts any node.
     pub pin: Option<&'a Did>,
 }
 
@@ -29,59 +30,71 @@ pub struct Challenge {
     pub node: Did,
     /// The nonce the hello is signed over.
     pub nonce: Nonce,
+    /// The read key the node considers current, if it names one (04 §6.3).
+    pub read_key: Option<Did>,
 }
 
 /// Reads the node's first message. Nothing was sent before it was taken.
 ///
 /// # Errors
-/// [`Close::ProtocolError`]: it is no challenge, another node than the pinned
-/// one, or the client itself.
+/// [`Close::ProtocolError`]: it is not a challenge, or names the client itself.
 pub fn read_challenge(message: Frame<'_>, client: &ClientView<'_>) -> Result<Challenge, Close> {
     let challenge = challenge(message).ok_or(Close::ProtocolError)?;
-    let is_pinned = client.pin.is_none_or(|pin| *pin == challenge.node);
-    if is_pinned && challenge.node != *client.did {
+    if challenge.node != *client.did {
         Ok(challenge)
     } else {
         Err(Close::ProtocolError)
     }
 }
 
-/// Checks the node's second message. After it the session is open.
+/// Why a welcome is refused. Either way the client closes with [`Close::ProtocolError`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum WelcomeError {
+    /// Malformed, from a different node than the challenge, or badly signed.
+    #[error("expected a welcome signed by the node of the challenge")]
+    Invalid,
+    /// The node proved its identity, but does not satisfy the pin.
+    #[error("expected the pinned node, or one with an unrestricted note from the pinned account")]
+    PinMismatch,
+}
+
+/// Checks the node's second message and the pin (04 §5.2). After it the session is open.
+/// `now_seconds` is Unix time, at which the node's note must be valid if an account is pinned.
 ///
 /// # Errors
-/// [`Close::ProtocolError`]: it is no welcome, of another node than the
-/// challenge, or its signature doesn't verify.
+/// [`WelcomeError`].
 pub fn check_welcome(
     message: Frame<'_>,
     client: &ClientView<'_>,
     challenge: &Challenge,
-) -> Result<(), Close> {
-    let is_proven = welcome(message).is_some_and(|(node, signature)| {
-        node == challenge.node
-            && node.public_key().verify(
-                &welcome_label(client.space, &node, client.nonce),
-                &signature,
-            )
-    });
-    if is_proven {
-        Ok(())
-    } else {
-        Err(Close::ProtocolError)
+    now_seconds: u64,
+) -> Result<(), WelcomeError> {
+    let node = challenge.node;
+    let welcome = small_object(message, "welcome").ok_or(WelcomeError::Invalid)?;
+    let label = welcome_label(client.space, &node, client.nonce);
+    let signature = welcome.get("sig").and_then(Value::as_str);
+    let signature = signature.and_then(|text| parse_signature(text).ok());
+    let is_signed = signature.is_some_and(|signature| node.public_key().verify(&label, &signature));
+    if did(&welcome, "did") != Some(node) || !is_signed {
+        return Err(WelcomeError::Invalid);
+    }
+    let account = || {
+        let note = Note::check(welcome.get("note")?, &node).ok()?;
+        (note.in_time(now_seconds) && note.is_unrestricted()).then(|| note.root())
+    };
+    match client.pin {
+        Some(pin) if *pin != node && account() != Some(*pin) => Err(WelcomeError::PinMismatch),
+        _ => Ok(()),
     }
 }
 
 fn challenge(message: Frame<'_>) -> Option<Challenge> {
     let object = small_object(message, "challenge")?;
     Some(Challenge {
-        node: did(&object)?,
+        node: did(&object, "did")?,
+        read_key: did(&object, "readKey"),
         nonce: Nonce::parse(object.get("nonce")?.as_str()?)?,
     })
-}
-
-fn welcome(message: Frame<'_>) -> Option<(Did, [u8; 64])> {
-    let object = small_object(message, "welcome")?;
-    let signature = object.get("sig").and_then(Value::as_str)?;
-    Some((did(&object)?, parse_signature(signature).ok()?))
 }
 
 fn small_object(message: Frame<'_>, kind: &str) -> Option<Object> {
@@ -92,6 +105,6 @@ fn small_object(message: Frame<'_>, kind: &str) -> Option<Object> {
     object(message, kind)
 }
 
-fn did(object: &Object) -> Option<Did> {
-    Did::parse(object.get("did")?.as_str()?).ok()
+fn did(object: &Object, name: &str) -> Option<Did> {
+    Did::parse(object.get(name)?.as_str()?).ok()
 }

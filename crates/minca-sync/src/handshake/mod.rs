@@ -8,7 +8,7 @@ mod label;
 mod nonce;
 mod write;
 
-pub use client::{Challenge, ClientView, check_welcome, read_challenge};
+pub use client::{Challenge, ClientView, WelcomeError, check_welcome, read_challenge};
 pub use hello::{Hello, MAX_HANDSHAKE_BYTES, read_hello};
 pub use host::{Admitted, Held, HostView, Proof, SignatureCheck, proof};
 pub use label::{PEER_LABEL, hello_label, welcome_label};

@@ -5,8 +5,10 @@ use minca_record::{base64url, did::Did, json::Value, signature::Signature, signi
 use super::{Challenge, ClientView, MAX_EARLIER_READ_KEYS, Nonce, hello_label};
 
 /// The node's challenge, which is the first message on every socket.
-pub fn write_challenge(node: &Did, nonce: &Nonce) -> String {
-    format!(r#"{{"type":"challenge","nonce":"{nonce}","did":"{node}"}}"#)
+/// `read_key` is the current read key of a private space (04 §5.3).
+pub fn write_challenge(node: &Did, nonce: &Nonce, read_key: Option<&Did>) -> String {
+    let read_key = read_key.map_or(String::new(), |key| format!(r#","readKey":"{key}""#));
+    format!(r#"{{"type":"challenge","nonce":"{nonce}","did":"{node}"{read_key}}}"#)
 }
 
 /// The node's welcome; `signature` is over
@@ -19,7 +21,8 @@ pub fn write_welcome(node: &Did, signature: &Signature) -> String {
 /// The client's hello, signed with `session`, whose DID the view has.
 /// `read_keys` are those the client holds of a private space, newest first: the
 /// first proves, up to four more stand behind it. `member` is the client's note
-/// sealed for peers that hold the newest.
+/// sealed for peers that hold the newest. An older key that the challenge names
+/// goes first in `earlier`, however old it is (04 §6.3).
 pub fn write_hello(
     client: &ClientView<'_>,
     challenge: &Challenge,
@@ -46,6 +49,8 @@ pub fn write_hello(
         let member = Value::from(member).canonical();
         hello += &format!(r#","member":{}"#, String::from_utf8_lossy(&member));
     }
+    let mut earlier = earlier.to_vec();
+    earlier.sort_by_key(|key| Some(key.did()) != challenge.read_key);
     let earlier: Vec<String> = earlier
         .iter()
         .take(MAX_EARLIER_READ_KEYS)
