@@ -388,6 +388,7 @@ impl Engine {
                 self.count(Count::Limited("no-who"));
                 self.to_look_at.insert(id);
             }
+            self.disconnect_if_due(id, now);
             return;
         }
         self.tick_hellos(id, now);

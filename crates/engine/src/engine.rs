@@ -22,7 +22,7 @@ use crate::judging::{Judging, ToJudge};
 use crate::loading::Turn;
 use crate::party::PeerTurns;
 use crate::peer::Peer;
-use crate::presence::Presence;
+use crate::presence::{BarredSessions, Presence};
 use crate::reads::ReadFor;
 use crate::refusals::Refusals;
 use crate::rows::{Found, Terms};
@@ -47,6 +47,7 @@ pub struct Engine {
     /// A commit that was to write a read key seemed to fail and may have landed: the stored one
     /// may be another, until one is written.
     pub(crate) is_stored_read_key_unsure: bool,
+    pub(crate) barred: BarredSessions,
     /// Boxed, since a map takes room for eleven at once and most spaces have one peer.
     pub(crate) peers: BTreeMap<PeerId, Box<Peer>>,
     pub(crate) allowances: Allowances,
@@ -134,6 +135,7 @@ impl Engine {
             read_key,
             is_read_key_in_doubt: true,
             is_stored_read_key_unsure: false,
+            barred: BarredSessions::default(),
             peers: BTreeMap::new(),
             allowances: Allowances::per_minute(config.work_per_minute),
             collections: Collections::new(sums),

@@ -62,10 +62,7 @@ pub enum Event {
     /// ([`Engine::begin_reading_back`](crate::Engine::begin_reading_back)).
     IsWhole,
     /// The answer to [`Effect::CheckWho`]: the account its note showed, if it showed one.
-    WhoChecked {
-        peer: PeerId,
-        shown: Option<ShownAccount>,
-    },
+    WhoChecked { peer: PeerId, shown: Option<Did> },
     /// Its socket took this many bytes of what [`Effect::Send`] gave it.
     Room { peer: PeerId, bytes: usize },
     /// The answer to [`Effect::Verify`], one outcome a version, in their order; and how many
@@ -116,15 +113,6 @@ pub enum Event {
     HoldUp { address: u64, until: Millis },
     /// Time went by: [`crate::Engine::next_wake`] has come.
     Tick,
-}
-
-/// What a good note in a `who` showed (04 §6.4).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ShownAccount {
-    /// The account the peer's key speaks for.
-    pub account: Did,
-    /// Whether the note lets its key read this space.
-    pub lets_read: bool,
 }
 
 /// A peer's message, taken out of its envelope (04 §9).

@@ -66,8 +66,7 @@ mod wants;
 pub use config::EngineConfig;
 pub use engine::Engine;
 pub use event::{
-    Answer, Count, Effect, Event, JobId, Lane, Millis, PeerId, PeerMessage, ShownAccount,
-    StoreFailure,
+    Answer, Count, Effect, Event, JobId, Lane, Millis, PeerId, PeerMessage, StoreFailure,
 };
 pub use files::{FileEffect, FileEvent, FileFrame, FileKept, FileRead, file_frames};
 pub use ledger::Ledger;

@@ -79,8 +79,7 @@ impl Engine {
         let Some(peer) = self.peers.get(&id) else {
             return Party::HOST;
         };
-        let shown = peer.shown.map(|shown| shown.account);
-        let accounts = shown.into_iter().chain([peer.did]);
+        let accounts = peer.shown.into_iter().chain([peer.did]);
         let named = accounts.into_iter().find(|account| self.names(account));
         named.map_or(Party::Address(peer.address), Party::Account)
     }

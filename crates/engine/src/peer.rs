@@ -9,7 +9,7 @@ use minca_sync::message::{Hello, Holds, Message, RequestId};
 use crate::answer::Answering;
 use crate::config::EngineConfig;
 use crate::confirmation::Unconfirmed;
-use crate::event::{Millis, PeerMessage, ShownAccount};
+use crate::event::{Millis, PeerMessage};
 use crate::files::Serving;
 use crate::hello::HelloSchedule;
 use crate::intake::TakeId;
@@ -91,7 +91,7 @@ pub(crate) struct Peer {
     /// Stands for the address it comes from.
     pub(crate) address: u64,
     /// The account it showed, if it did (04 §6.4).
-    pub(crate) shown: Option<ShownAccount>,
+    pub(crate) shown: Option<Did>,
     /// Its last message that changed access.
     pub(crate) changed_access: Option<TakeId>,
     /// What decides what it may be sent; `None` in a public space, where that is everything.

@@ -8,13 +8,42 @@
 
 use minca_record::did::Did;
 use minca_record::json::Value;
+use minca_sync::close::Close;
 use minca_sync::peer_state::{self, Membership, PeerState, Shown, WHO_WAIT_MS, peer_state};
 
 use crate::Engine;
-use crate::event::{Count, Effect, Millis, PeerId, ShownAccount};
+use crate::event::{Count, Effect, Millis, PeerId};
 use crate::intake::Candidate;
 use crate::peer::Peer;
+use crate::remembered::Remembered;
 use crate::standing::Judge;
+
+/// Delay before a former member's socket is closed, for messages that are still in flight.
+const DISCONNECT_DELAY: Millis = 1_000;
+
+/// The longest delay while its versions are being committed: a member who leaves expects `stored`.
+const MAX_DISCONNECT_DELAY: Millis = 10_000;
+
+/// An evicted session is admitted once more, and disconnected after its `who`.
+const MAX_BARRED_SESSIONS: usize = 256;
+
+/// Sessions that were identified as a former member's, with their accounts.
+#[derive(Debug)]
+pub(crate) struct BarredSessions(Remembered<Did, Did>);
+
+impl Default for BarredSessions {
+    fn default() -> BarredSessions {
+        BarredSessions(Remembered::new(MAX_BARRED_SESSIONS))
+    }
+}
+
+impl BarredSessions {
+    /// The session's account, while it is still a former member and the key change is still due.
+    fn account(&mut self, session: &Did, judge: &mut Judge) -> Option<Did> {
+        let account = self.0.get(session)?;
+        (judge.key_is_due() && judge.is_former_member(&account)).then_some(account)
+    }
+}
 
 /// What decides what a peer of a private space may be sent.
 #[derive(Debug)]
@@ -27,6 +56,8 @@ pub(crate) struct Presence {
     /// Its time to say who it is went by.
     is_overdue: bool,
     state: PeerState,
+    /// Earliest and latest time at which a silent peer is disconnected.
+    disconnect_at: Option<(Millis, Millis)>,
 }
 
 impl Presence {
@@ -38,6 +69,7 @@ impl Presence {
             said_who: false,
             is_overdue: false,
             state: PeerState::Held,
+            disconnect_at: None,
         }
     }
 
@@ -61,12 +93,15 @@ impl Peer {
 
     /// When it is to be looked at again though nothing came.
     pub(crate) fn look_due(&self) -> Option<Millis> {
-        self.presence.as_ref().and_then(Presence::waits_until)
+        let presence = self.presence.as_ref()?;
+        let disconnect_at = presence.disconnect_at.map(|(earliest, _)| earliest);
+        presence.waits_until().or(disconnect_at)
     }
 
     /// Whether its time to say who it is went by just now.
     pub(crate) fn becomes_overdue(&mut self, now: Millis) -> bool {
-        let is_due = self.look_due().is_some_and(|due| due <= now);
+        let due = self.presence.as_ref().and_then(Presence::waits_until);
+        let is_due = due.is_some_and(|due| due <= now);
         if let Some(presence) = &mut self.presence {
             presence.is_overdue |= is_due;
         }
@@ -110,14 +145,35 @@ impl Membership for Members<'_> {
 }
 
 impl Engine {
-    /// A peer's `who`: whose key it is. The first that shows an account settles it (04 §6.4).
+    /// Whether a session must be refused: it was identified as a former member's, and the key that
+    /// it holds has not been changed yet (04 §6.3).
+    pub fn is_session_barred(&mut self, session: &Did) -> bool {
+        self.judge.is_settled() && self.barred.account(session, &mut self.judge).is_some()
+    }
+
+    /// Closes a former member's socket once its delay has passed (04 §6.3).
+    pub(crate) fn disconnect_if_due(&mut self, id: PeerId, now: Millis) {
+        let peer = self.peers.get_mut(&id);
+        let Some(presence) = peer.and_then(|peer| peer.presence.as_mut()) else {
+            return;
+        };
+        let Some((_, latest)) = presence.disconnect_at.take_if(|(at, _)| *at <= now) else {
+            return;
+        };
+        if now < latest && self.intake.takes_of(id) > 0 {
+            presence.disconnect_at = Some((now + DISCONNECT_DELAY, latest));
+            return;
+        }
+        presence.state = PeerState::Gone;
+        let code = Close::Normal.code();
+        self.effects.push(Effect::Close { peer: id, code });
+    }
+
+    /// A peer's `who` names the account behind its key. The latest one counts (04 §6.4).
     pub(crate) fn who_came(&mut self, id: PeerId, payload: Value, now: Millis) {
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
-        if peer.shown.is_some() {
-            return;
-        }
         if peer.rates.whos.free_at() > now {
             self.count(Count::Limited("whos"));
             return;
@@ -134,7 +190,7 @@ impl Engine {
     }
 
     /// What a `who` showed.
-    pub(crate) fn who_checked(&mut self, id: PeerId, shown: Option<ShownAccount>) {
+    pub(crate) fn who_checked(&mut self, id: PeerId, shown: Option<Did>) {
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
@@ -209,9 +265,26 @@ impl Engine {
             if before == PeerState::Gone {
                 continue;
             }
-            let state = state_of(&mut members, presence, (peer.did, peer.shown), now);
-            presence.state = state;
+            // A former member cannot escape by sending another `who`.
+            let account = self.barred.account(&peer.did, members.judge).or(peer.shown);
+            let view = peer_state::Peer {
+                session: peer.did,
+                admitted_on: presence.admitted_on,
+                admitted_at_ms: presence.admitted_at,
+                who: account
+                    .map(Shown::Account)
+                    .or(presence.said_who.then_some(Shown::Nothing)),
+            };
+            let state = peer_state(&mut members, &view, now);
             if state != before {
+                presence.state = state;
+                presence.disconnect_at = None;
+                if state == PeerState::Silent {
+                    presence.disconnect_at =
+                        Some((now + DISCONNECT_DELAY, now + MAX_DISCONNECT_DELAY));
+                    self.barred.0.put(peer.did, view.account(), 1);
+                }
+                self.is_wake_stale = true;
                 self.became(id, state, now);
             }
         }
@@ -228,30 +301,8 @@ impl Engine {
             peer.fall_silent();
         }
         if state == PeerState::Gone {
-            let code = minca_sync::close::Close::NotAReader.code();
+            let code = Close::NotAReader.code();
             self.effects.push(Effect::Close { peer: id, code });
         }
     }
-}
-
-fn state_of(
-    members: &mut Members<'_>,
-    presence: &Presence,
-    (session, shown): (Did, Option<ShownAccount>),
-    now: Millis,
-) -> PeerState {
-    let who = presence.said_who.then_some(match shown {
-        None => Shown::Nothing,
-        Some(ShownAccount { account, lets_read }) => Shown::Account {
-            account,
-            reads: lets_read && !members.judge.is_revoked(&session, &account),
-        },
-    });
-    let peer = peer_state::Peer {
-        session,
-        admitted_on: presence.admitted_on,
-        admitted_at_ms: presence.admitted_at,
-        who,
-    };
-    peer_state(members, &peer, now)
 }

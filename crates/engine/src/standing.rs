@@ -189,11 +189,6 @@ impl Judge {
         self.history.is_former_member(account)
     }
 
-    /// Whether the account revoked the key here.
-    pub(crate) fn is_revoked(&mut self, key: &Did, account: &Did) -> bool {
-        !self.history.revoked(key, account).is_empty()
-    }
-
     /// Whether the space's key must be changed, since someone who holds it reads no more.
     pub(crate) fn key_is_due(&mut self) -> bool {
         self.history.key_is_due()

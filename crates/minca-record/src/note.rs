@@ -80,9 +80,9 @@ impl Note {
         self.issuer
     }
 
-    /// Whether the note delegates everything: command `/` with an empty policy (04 §5.2).
+    /// Whether the note delegates the whole account, with command `/` and no policy (04 §5.2).
     pub fn is_unrestricted(&self) -> bool {
-        self.command.as_str() == Some("/") && self.policy.is_empty()
+        self.space.is_none() && self.command.as_str() == Some("/") && self.policy.is_empty()
     }
 
     /// The key that may act.

@@ -12,7 +12,7 @@ pub enum PeerState {
     Open,
     /// Nothing until its `who` comes or its time is over.
     Held,
-    /// Nothing; what it pushes is taken in.
+    /// Nothing: a former member that is about to be disconnected. Its pushes are still accepted.
     Silent,
     /// It is closed [`NotAReader`](crate::close::Close::NotAReader).
     Gone,
@@ -31,20 +31,23 @@ pub struct Peer {
     pub who: Option<Shown>,
 }
 
+impl Peer {
+    /// The account its note showed, or else its session key, which may be an account's own key.
+    pub fn account(&self) -> Did {
+        match self.who {
+            Some(Shown::Account(account)) => account,
+            Some(Shown::Nothing) | None => self.session,
+        }
+    }
+}
+
 /// What a peer's `who` showed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shown {
     /// No account.
     Nothing,
     /// The account of a good note.
-    Account {
-        /// The account.
-        account: Did,
-        /// Whether the note lets its key read here, and the account hasn't
-        /// revoked that key. Otherwise the account is no reader on this socket,
-        /// though it may be known for a former member.
-        reads: bool,
-    },
+    Account(Did),
 }
 
 /// What the access history says now.
@@ -66,11 +69,8 @@ pub trait Membership {
 /// changes, when a peer is admitted, when a `who` is taken, and
 /// [`WHO_WAIT_MS`] after a peer was admitted.
 pub fn peer_state(space: &mut impl Membership, peer: &Peer, now_ms: u64) -> PeerState {
-    let (account, reads) = match peer.who {
-        Some(Shown::Account { account, reads }) => (account, reads),
-        Some(Shown::Nothing) | None => (peer.session, true),
-    };
-    let is_reader = reads && space.is_reader(&account);
+    let account = peer.account();
+    let is_reader = space.is_reader(&account);
     let waits = peer.who.is_none() && now_ms.saturating_sub(peer.admitted_at_ms) < WHO_WAIT_MS;
     if peer.admitted_on != space.current_read_key() {
         return match (is_reader, waits) {

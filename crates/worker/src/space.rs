@@ -436,7 +436,7 @@ impl SpaceTask {
             read_key,
             address,
         } = proven;
-        if read_key != self.read_key {
+        if read_key != self.read_key || self.engine.is_session_barred(&did) {
             say(
                 &self.to_front,
                 ToFront::Refused {

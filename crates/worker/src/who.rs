@@ -2,11 +2,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use engine::ShownAccount;
-use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Value;
-use minca_sync::who::{lets_read, shown_note};
+use minca_sync::who::shown_note;
 use tokio::sync::Semaphore;
 
 /// Threads that check notes at once. A connection waits for its own, so that no more wait
@@ -25,20 +23,11 @@ impl Default for NoteChecks {
 
 impl NoteChecks {
     /// The account that a `who` shows for the key `session`, by this machine's clock.
-    pub(crate) async fn shown_account(
-        &self,
-        space: ContentId,
-        session: Did,
-        payload: Value,
-    ) -> Option<ShownAccount> {
+    pub(crate) async fn shown_account(&self, session: Did, payload: Value) -> Option<Did> {
         let _permit = self.0.acquire().await.ok()?;
         let check = move || {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs();
-            let note = shown_note(&payload, &session, now)?;
-            Some(ShownAccount {
-                account: note.root(),
-                lets_read: lets_read(&note, &space.to_string()),
-            })
+            shown_note(&payload, &session, now).map(|note| note.root())
         };
         tokio::task::spawn_blocking(check).await.ok()?
     }

@@ -72,7 +72,7 @@ impl SpaceTask {
                 session,
                 payload,
             } => self.under_way.push(Box::pin(async move {
-                let shown = shared.notes.shown_account(space, session, payload).await;
+                let shown = shared.notes.shown_account(session, payload).await;
                 Event::WhoChecked { peer, shown }
             })),
             Effect::Read { job, wanted } => self.under_way.push(Box::pin(async move {
