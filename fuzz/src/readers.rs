@@ -16,7 +16,7 @@ use minca_record::record_key::is_record_key;
 use minca_record::rules::{FirstVersion, Sight, check_final, check_rules};
 use minca_record::topics::{TagKey, tags};
 use minca_record::version::{MAX_TAGS, Version};
-use minca_sync::who::{lets_read, shown_note};
+use minca_sync::who::shown_note;
 
 const SPACE: ContentId = ContentId::from_digest([7; 32]);
 
@@ -67,7 +67,6 @@ fn note(value: &Value) {
     if let Ok(note) = unverified.verify(&issuer) {
         assert_eq!((note.root(), note.audience()), (issuer, issuer));
         assert!(!note.in_time(u64::MAX));
-        let _ = lets_read(&note, "a space");
     }
     let payload = Object::from([("note", value.clone())]).into();
     let _ = shown_note(&payload, &issuer, 1 << 30);

@@ -1,11 +1,18 @@
 //! Devices far away, on links that break.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast::host::LinkKind;
 use member::client::{Connection, Options};
+use member::raw::{RawChallenge, RawHello, RawSocket, Upgrade, What};
 use minca_record::constitution::Visibility;
+use minca_sync::envelope::{Envelope, write_sync};
+use minca_sync::frame::Frame;
+use minca_sync::handshake::Nonce;
+use minca_sync::message::{Message, write_want_file};
+use testkit::file_client::FileClient;
 
+use crate::files::{Adding, content};
 use crate::kit::{Kit, WAIT, body, found, now, replica, texts};
 use crate::stores;
 use testkit::far_link::{FarLink, Passed};
@@ -162,4 +169,52 @@ async fn one_version_among_two_thousand_costs_less_than_eight_kilobytes() {
             "the device initiates: {initiates}, the host has it: {at_host}, {passed:?}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn twenty_mebibytes_and_a_second_file_download_over_three_megabits() {
+    if std::env::var_os("HOLDFAST_SLOW_TESTS").is_none() {
+        return;
+    }
+    let mut adding = Adding::start(&[]).await;
+    let film = adding.add(&content(20 << 20)).await.named;
+    let thumbnail = adding.add(&content(50_000)).await.named;
+    adding.connection.close(&mut adding.device).await;
+    let link = FarLink::start_narrow(adding.kit.host().listening(), 3_000_000 / 8).await;
+    link.delay(LATENCY);
+
+    let (id, key) = (adding.space.id().to_string(), adding.device.device().key());
+    let mut socket = RawSocket::open(link.address(), &Upgrade::for_space(&id), WAIT)
+        .await
+        .unwrap();
+    let hello = |it: &RawChallenge| {
+        RawHello::new(&id, &it.node, &it.nonce, key, &Nonce([7; 16]))
+            .reads_with(adding.space.read_key().unwrap())
+    };
+    socket.enter(WAIT, hello).await.unwrap();
+
+    let mut client = FileClient::default();
+    client.download(film, 0);
+    client.download(thumbnail, 8_000);
+    let started = Instant::now();
+    let millis = || started.elapsed().as_millis() as u64;
+    while !client.has(&film) {
+        for want in client.poll(millis()) {
+            let write = |out: &mut Vec<u8>| write_want_file(out, want.id, &want.file, &want.asked);
+            socket
+                .send_binary(&write_sync(&key.did(), write))
+                .await
+                .unwrap();
+        }
+        if let What::Binary(bytes) = socket.hear(WAIT).await.expect("a frame").what {
+            let envelope = Envelope::read(Frame::Binary(&bytes)).unwrap().unwrap();
+            if let Ok(message) = Message::read(envelope.payload) {
+                client.receive(message, millis());
+            }
+        }
+    }
+    assert!(client.has(&thumbnail));
+    assert_eq!(client.empty_replies(), 0);
+    drop((socket, link));
+    adding.kit.finish().await;
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use member::access;
 use member::client::pushing::{self, Answers, Pusher};
-use member::client::{Caller, Connection};
+use member::client::{Caller, Connection, ConnectionError};
 use member::cutoff;
 use member::files::SealedFile;
 use member::identity::Account;
@@ -203,15 +203,16 @@ async fn a_removed_member_gets_nothing_more_of_a_file() {
         access::remove(&account.did().to_string(), cutoff),
     )
     .await;
-    let is_over = |member: &Replica| !member.sync().is_fetching(&node, &file.named.id);
-    let quiet = Duration::from_secs(3);
-    let ended = connection.drive(&mut member, quiet, is_over).await;
-    ended.expect_err("it got all of the file");
-    let came = member.sync().chunks_fetched(&node, &file.named.id);
-    assert!(came > 9, "it was in the middle of the file");
-    let ended = connection.drive(&mut member, quiet, is_over).await;
-    ended.expect_err("it got all of the file");
-    assert_eq!(member.sync().chunks_fetched(&node, &file.named.id), came);
+    let ended = connection.drive(&mut member, WAIT, |_| false).await;
+    assert!(
+        matches!(ended, Err(ConnectionError::Closed { .. })),
+        "{ended:?}"
+    );
+    let files = member.sync_mut().files_mut();
+    assert!(
+        !files.has(&file.named.id, 40).unwrap(),
+        "requested after the removal"
+    );
     adding.kit.finish().await;
 }
 

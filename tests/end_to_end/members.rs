@@ -78,11 +78,13 @@ async fn come_and_go(link: LinkKind) {
     let late = leaver.create("app.note", body("too late"), now()).unwrap();
     to_leaver.push(&mut leaver, &late).await.unwrap();
     assert!(founder.gatekeeper().history().key_is_due());
+    let closed = to_leaver.drive(&mut leaver, WAIT, |_| false).await;
+    let closed = closed.unwrap_err().to_string();
+    assert!(closed.contains("with 1000"), "{closed}");
+    let early = Connection::open(&kit.url(), &mut leaver, Options::default()).await;
+    assert!(early.is_err_and(|error| error.is_not_let_in()));
     let changed = founder.change_key(now()).unwrap();
     push_all(&mut to_founder, &mut founder, &changed).await;
-    let let_go = to_leaver.drive(&mut leaver, WAIT, |_| false).await;
-    let let_go = let_go.err().unwrap().to_string();
-    assert!(let_go.contains("4003"), "{let_go}");
     let again = Connection::open(&kit.url(), &mut leaver, Options::default()).await;
     let refused = again.err().unwrap().to_string();
     assert!(refused.contains("4003"), "{refused}");
@@ -115,4 +117,22 @@ async fn members_come_and_go_in_one_process() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_come_and_go_over_the_wire() {
     Box::pin(come_and_go(LinkKind::Encoded)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_many_key_changes_behind_admits_a_member() {
+    let mut kit = Kit::start(LinkKind::Channel).await;
+    let (account, space) = found(Visibility::Private);
+    kit.carry(&space).await;
+    let mut founder = kit.device(&account, &space, true);
+    // In the second round the host's key is neither the oldest nor among the newest.
+    for changes in [1, 7] {
+        for _ in 0..changes {
+            founder.change_key(now()).unwrap();
+        }
+        let mut connection = kit.connect(&mut founder).await;
+        push_all(&mut connection, &mut founder, &[]).await;
+        connection.close(&mut founder).await;
+    }
+    kit.finish().await;
 }

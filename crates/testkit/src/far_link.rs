@@ -142,6 +142,11 @@ impl FarLink {
         }
     }
 
+    /// The address that clients dial.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     /// The URL of the host behind the link, given its own.
     pub fn url(&self, host: &NodeUrl) -> NodeUrl {
         let pin = host.pin().unwrap();

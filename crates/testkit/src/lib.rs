@@ -7,6 +7,7 @@ pub mod accounts;
 pub mod bad_vendor;
 pub mod counted_requests;
 pub mod far_link;
+pub mod file_client;
 pub mod garage_server;
 pub mod pen;
 pub mod postgres_server;

@@ -50,7 +50,7 @@ fn a_request_is_answered_with_what_is_held_and_what_is_missing() {
     host.hear_sync(7, want(2, held.id, Asked::List));
     host.hear_sync(7, want(3, named(b"unknown").id, Asked::List));
     let heard = heard(&mut host, 7);
-    let done: Vec<_> = heard
+    let mut done: Vec<_> = heard
         .iter()
         .filter_map(|message| match message {
             Message::FileDone(done) => Some(done.missing.clone()),
@@ -58,7 +58,8 @@ fn a_request_is_answered_with_what_is_held_and_what_is_missing() {
         })
         .collect();
     let beyond = vec![Part::Chunk(3), Part::Chunk(4)];
-    assert_eq!(done, [beyond, vec![], vec![Part::List]]);
+    done.sort();
+    assert_eq!(done, [vec![], beyond, vec![Part::List]]);
     let mut bytes = Vec::new();
     for message in &heard {
         if let Message::File(message) = message
@@ -125,16 +126,6 @@ fn who_writes_gets_a_few_messages_of_files_every_2_milliseconds() {
     }
     // Here a chunk is read at once, the first when it is asked for.
     assert_eq!(messages, [22, 4]);
-}
-
-#[test]
-fn who_asks_for_more_than_may_wait_is_answered_all_the_same() {
-    let (mut host, _) = host_and_pen();
-    for id in 0..100 {
-        let file = named(b"unknown").id;
-        host.hear_sync(7, want(id, file, Asked::List));
-    }
-    assert_eq!(heard(&mut host, 7).len(), 100);
 }
 
 /// Lets each host do what it has due within a second. Whether any had something.

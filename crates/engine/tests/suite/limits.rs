@@ -3,9 +3,8 @@
 use crate::support::host::Host;
 use crate::support::host_and_pen;
 use engine::{EngineConfig, Event, PeerId, PeerMessage};
-use minca_record::files::FileId;
 use minca_record::json::{Object, Value};
-use minca_sync::message::{Asked, Message, Reconcile, RequestId, WantFile};
+use minca_sync::message::{Message, Reconcile, RequestId};
 use minca_sync::negentropy::{SortedItems, initiate};
 use testkit::pen::{Draft, key, note};
 
@@ -33,9 +32,6 @@ fn four_notes_a_minute_are_looked_at_and_a_fifth_is_dropped() {
     assert_eq!((host.limited("no-account"), host.limited("whos")), (4, 1));
     host.now += 15_000;
     who(&mut host, good());
-    // The first that shows an account settles it: later ones are not looked at.
-    host.now += 60_000;
-    who(&mut host, Object::new());
     assert_eq!((host.limited("no-account"), host.limited("whos")), (4, 1));
 }
 
@@ -92,27 +88,6 @@ fn rounds_of_a_session_beyond_those_it_may_have_count_as_sessions() {
     });
     assert!((0..10).all(|_| reconcile(&mut host, 1)));
     assert!(!reconcile(&mut host, 1));
-    assert!(is_answered_late(&mut host));
-}
-
-#[test]
-fn wants_for_files_over_the_rate_are_answered_late() {
-    let (mut host, _) = host_and_pen(EngineConfig {
-        file_wants_per_minute: 3,
-        ..EngineConfig::default()
-    });
-    let ask = |host: &mut Host| {
-        let want = WantFile {
-            id: RequestId::from(1),
-            file: FileId::from_bytes([7; 32]),
-            asked: Asked::List,
-        };
-        host.hear_sync(1, Message::WantFile(want));
-        answers(host)
-    };
-    assert_eq!([ask(&mut host), ask(&mut host), ask(&mut host)], [1; 3]);
-    assert_eq!(ask(&mut host), 0);
-    assert_eq!(host.limited("asked-too-often"), 1);
     assert!(is_answered_late(&mut host));
 }
 

@@ -2,7 +2,6 @@
 
 use crate::support::host::Host;
 use engine::{EngineConfig, Event, PeerId, PeerMessage};
-use minca_access::keys;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
@@ -13,6 +12,7 @@ use testkit::pen::{Draft, Pen, id_of, key, note, private_space};
 
 const BOB: u64 = 2;
 const CAROL: u64 = 3;
+const NORMAL: u16 = 1000;
 const NOT_A_READER: u16 = 4003;
 
 /// A private space on K0 that Bob and Carol are in, both connected by their accounts' keys.
@@ -121,7 +121,7 @@ fn pushed(sent: &[PeerMessage]) -> Vec<ContentId> {
 }
 
 #[test]
-fn one_removed_hears_nothing_more_and_goes_once_the_key_changed() {
+fn a_removed_member_is_sent_nothing_more_and_disconnected() {
     let mut club = Club::new();
     let removal = id_of(&club.remove_carol());
     assert_eq!(pushed(&club.host.take_sent(BOB)), [removal]);
@@ -135,12 +135,18 @@ fn one_removed_hears_nothing_more_and_goes_once_the_key_changed() {
     };
     club.host.hear_sync(CAROL, Message::Want(want));
     while club.host.step() {}
-    club.wait(20_000);
+    club.wait(999);
     assert!(club.host.take_sent(CAROL).is_empty());
     assert!(club.host.closed.is_empty());
 
+    assert!(club.host.engine.next_wake().unwrap() <= club.host.now + 1);
+    club.wait(1);
+    assert_eq!(club.host.closed, [(PeerId(CAROL), NORMAL)]);
+    assert!(club.host.engine.is_session_barred(&key(CAROL).did()));
+    assert!(!club.host.engine.is_session_barred(&key(BOB).did()));
+
     let change = id_of(&club.change_key());
-    assert_eq!(club.host.closed, [(PeerId(CAROL), NOT_A_READER)]);
+    assert!(!club.host.engine.is_session_barred(&key(CAROL).did()));
     assert!(club.host.take_sent(CAROL).is_empty());
     // Bob is a reader still, and learns the new key.
     assert_eq!(pushed(&club.host.take_sent(BOB)), [change]);
@@ -229,6 +235,9 @@ fn one_taken_back_is_greeted_anew() {
     let sent = club.host.take_sent(CAROL);
     assert!(matches!(sent[0], PeerMessage::Sync(Message::Hello(_))));
     assert_eq!(pushed(&sent), [id_of(&back)]);
+    club.wait(10_000);
+    assert!(club.host.closed.is_empty());
+    assert!(!club.host.engine.is_session_barred(&key(CAROL).did()));
 }
 
 #[test]
@@ -245,44 +254,36 @@ fn a_device_is_known_by_the_account_its_note_shows() {
     club.show(7, &key(BOB), &device, "/");
     club.write();
     assert!(club.host.take_sent(7).is_empty());
-    club.change_key();
-    assert!(club.host.closed.contains(&(PeerId(7), NOT_A_READER)));
+    club.wait(1_000);
+    assert!(club.host.closed.contains(&(PeerId(7), NORMAL)));
 }
 
 #[test]
-fn a_device_whose_key_was_revoked_goes_with_the_next_key() {
-    for is_revoked in [false, true] {
+fn a_pending_commit_delays_the_disconnect_by_ten_seconds_at_most() {
+    let mut club = Club::new();
+    club.remove_carol();
+    let version = Pen::new(key(CAROL), &club.space).write(&Draft::first("hers", "x"));
+    club.host.hear_versions(CAROL, &[version]);
+    for _ in 0..10 {
+        assert!(club.host.closed.is_empty());
+        club.host.now += 1_000;
+        club.host.event(Event::Tick);
+    }
+    assert_eq!(club.host.closed, [(PeerId(CAROL), NORMAL)]);
+}
+
+#[test]
+fn any_valid_note_identifies_the_account_and_the_latest_counts() {
+    const STRANGER: u64 = 80;
+    for (accounts, stays) in [([STRANGER, BOB], true), ([BOB, STRANGER], false)] {
         let mut club = Club::new();
         let device = key(70);
         club.host.join(7, device.did());
-        club.show(7, &key(CAROL), &device, "/");
-        if is_revoked {
-            let stolen = device.did().to_string();
-            let record = keys::revoke(&stolen.as_str().into(), &key(CAROL).did());
-            let body = Object::from([("key", stolen)]);
-            let mut carol = Pen::new(key(CAROL), &club.space);
-            let revoke = carol.change("sys.revoke", &record, body, &club.changes);
-            club.host
-                .hear_versions(CAROL, std::slice::from_ref(&revoke));
-            while club.host.step() {}
-            assert!(club.host.rows.versions.contains_key(&id_of(&revoke)));
+        for account in accounts {
+            club.show(7, &key(account), &device, "/record/write");
         }
         club.change_key();
-        let gone = [7, CAROL].map(|who| club.host.closed.contains(&(PeerId(who), NOT_A_READER)));
-        assert_eq!(gone, [is_revoked, false], "the device, and Carol herself");
-    }
-}
-
-#[test]
-fn a_note_that_does_not_let_its_key_read_keeps_nobody_in() {
-    for (command, stays) in [("/", true), ("/record/write", false)] {
-        let mut club = Club::new();
-        let device = key(70);
-        club.host.join(7, device.did());
-        club.show(7, &key(BOB), &device, command);
-        club.change_key();
-        let gone = club.host.closed.contains(&(PeerId(7), NOT_A_READER));
-        assert_eq!(!gone, stays, "{command}");
+        assert_eq!(club.host.closed.is_empty(), stays);
     }
 }
 

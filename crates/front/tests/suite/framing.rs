@@ -289,3 +289,24 @@ async fn what_comes_with_the_request_itself_is_not_lost() {
         came.extend_from_slice(&chunk[..read]);
     }
 }
+
+#[tokio::test]
+async fn priority_messages_overtake_queued_ones_and_keep_their_order() {
+    let mut host = Host::start(|_| {}).await;
+    let (mut client, connection) = host.admitted(2).await;
+    let (mut other, barrier) = host.admitted(3).await;
+    // Too large for the socket's buffers, so the rest queues behind it.
+    host.worker.sends(connection, vec![0; 7 << 20]).await;
+    client.stream.peek(&mut [0]).await.unwrap();
+    host.worker.sends(connection, "third").await;
+    for bytes in ["first".into(), "second".into()] {
+        let message = ToFront::SendPriority { connection, bytes };
+        host.worker.says.send(message).await.unwrap();
+    }
+    host.worker.sends(barrier, "all routed").await;
+    other.read_binary().await;
+    assert_eq!(client.read_binary().await.len(), 7 << 20);
+    for expected in ["first", "second", "third"] {
+        assert_eq!(client.read_binary().await, expected.as_bytes());
+    }
+}

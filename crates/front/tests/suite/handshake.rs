@@ -278,3 +278,16 @@ async fn a_second_socket_of_the_same_key_is_the_workers_to_close_4009() {
     host.worker.sends(second, "still here").await;
     assert_eq!(newer.read_binary().await, b"still here");
 }
+
+#[tokio::test]
+async fn the_challenge_names_the_read_key_of_a_private_space_unless_hidden() {
+    for hide in [false, true] {
+        let host = Host::start(|config| config.hide_read_key = hide).await;
+        for space in [private_space(), public_space(), unheld_space()] {
+            let challenge = host.dial(&space.to_string()).await.read_text().await;
+            let is_named = !hide && space == private_space();
+            let expected = is_named.then(|| read_key().did().to_string().into());
+            assert_eq!(challenge.get("readKey"), expected.as_ref());
+        }
+    }
+}

@@ -215,9 +215,9 @@ async fn a_socket_too_many_before_admission_costs_the_oldest_its_place() {
     let mut host = Host::start(|config| config.limits.unadmitted = 2).await;
     let (_admitted, _) = host.admitted(2).await;
     let mut oldest = host.dial(&public_space().to_string()).await;
+    oldest.challenge().await;
     let mut second = host.dial(&public_space().to_string()).await;
     let mut third = host.dial(&public_space().to_string()).await;
-    oldest.challenge().await;
     assert_eq!(oldest.closed().await, Some(4008));
     second.log_in(&public_space(), 3, None).await;
     third.log_in(&public_space(), 4, None).await;

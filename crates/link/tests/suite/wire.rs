@@ -69,6 +69,8 @@ fn to_front() -> impl Strategy<Value = ToFront> {
             .prop_map(|(connection, code)| ToFront::Refused { connection, code }),
         (connections(), peer_messages())
             .prop_map(|(connection, bytes)| ToFront::Send { connection, bytes }),
+        (connections(), peer_messages())
+            .prop_map(|(connection, bytes)| ToFront::SendPriority { connection, bytes }),
         (connections(), any::<u32>())
             .prop_map(|(connection, bytes)| ToFront::Room { connection, bytes }),
         (connections(), any::<u16>())

@@ -37,10 +37,12 @@ async fn read_late(
     let socket = tokio_tungstenite::accept_async(stream).await.unwrap();
     let admitted = admit(socket, &space, Held::Public, &key, Manner::Well).await;
     let (mut socket, _) = admitted.unwrap();
-    let want = write_sync(&key.did(), |out| {
-        write_want_file(out, 1.into(), &file, &Asked::Chunks(0..=63));
-    });
-    socket.send(Message::binary(want)).await.unwrap();
+    for id in 0..16 {
+        let want = write_sync(&key.did(), |out| {
+            write_want_file(out, id.into(), &file, &Asked::Chunks(4 * id..=4 * id + 3));
+        });
+        socket.send(Message::binary(want)).await.unwrap();
+    }
     written.await.unwrap();
     let mut before = 0;
     loop {

@@ -150,7 +150,7 @@ pub(crate) async fn admit(
 ) -> Option<(WebSocketStream<TcpStream>, Did)> {
     let node = key.did();
     let nonce = Nonce([9; 16]);
-    let challenge = Message::text(write_challenge(&node, &nonce));
+    let challenge = Message::text(write_challenge(&node, &nonce, None));
     socket.send(challenge).await.ok()?;
     let message = tokio::time::timeout(Duration::from_secs(10), socket.next())
         .await

@@ -13,11 +13,12 @@ use minca_sync::{
     envelope::{Envelope, Kind, write_live, write_sync, write_who},
     frame::Frame,
     handshake::{
-        Admitted, ClientView, Held, HostView, MAX_HANDSHAKE_BYTES, Nonce, check_welcome, proof,
-        read_challenge, read_hello, welcome_label, write_challenge, write_hello, write_welcome,
+        Admitted, ClientView, Held, HostView, MAX_HANDSHAKE_BYTES, Nonce, WelcomeError,
+        check_welcome, proof, read_challenge, read_hello, welcome_label, write_challenge,
+        write_hello, write_welcome,
     },
     request::Target,
-    who::{lets_read, shown_note},
+    who::shown_note,
 };
 use proptest::prelude::*;
 
@@ -49,7 +50,7 @@ proptest! {
             }
         }
         if let Ok(challenge) = read_challenge(message, &view) {
-            let _ = check_welcome(message, &view, &challenge);
+            let _ = check_welcome(message, &view, &challenge, 0);
         }
     }
 
@@ -85,6 +86,7 @@ proptest! {
     fn an_honest_handshake_opens(
         keys in prop::collection::btree_set(1u8..200, 4..10),
         behind in 0usize..7,
+        is_named in any::<bool>(),
         node_nonce in any::<[u8; 16]>(),
         client_nonce in any::<[u8; 16]>(),
     ) {
@@ -94,26 +96,26 @@ proptest! {
         let (node_did, client) = (node.did(), session.did());
         let (node_nonce, client_nonce) = (Nonce(node_nonce), Nonce(client_nonce));
         let view = ClientView { did: &client, space: "bspace", nonce: &client_nonce, pin: Some(&node_did) };
-        let challenge = write_challenge(&node_did, &node_nonce);
+        // The host is so many key changes behind.
+        let current = read_keys.get(behind).map_or(key(250).did(), |key| key.did());
+        let challenge = write_challenge(&node_did, &node_nonce, is_named.then_some(&current));
         let challenge = read_challenge(Frame::Text(challenge.as_bytes()), &view).unwrap();
         let hello = write_hello(&view, &challenge, session, &read_keys, Some("\"sealed\\"));
         let hello = read_hello(Frame::Text(hello.as_bytes())).unwrap();
-        // The host is so many key changes behind.
-        let current = read_keys.get(behind).map_or(key(250).did(), |key| key.did());
         let host = HostView {
             node: &node_did,
             nonce: &node_nonce,
             space: "bspace",
             held: Held::Private { current_read_key: current },
         };
-        let expected = match behind <= 4 && behind < read_keys.len() {
+        let expected = match (is_named || behind <= 4) && behind < read_keys.len() {
             true => Ok(Admitted { client, on: Some(current) }),
             false => Err(Close::NotAReader),
         };
         prop_assert_eq!(proof(&hello, &host).verify(), expected);
         for space in ["bspace", "bother"] {
             let welcome = write_welcome(&node_did, &node.sign(&welcome_label(space, &node_did, &hello.nonce)));
-            let open = check_welcome(Frame::Text(welcome.as_bytes()), &view, &challenge);
+            let open = check_welcome(Frame::Text(welcome.as_bytes()), &view, &challenge, 0);
             prop_assert_eq!(open.is_ok(), space == "bspace");
         }
     }
@@ -192,7 +194,7 @@ fn a_message_of_the_handshake_has_at_most_65536_bytes() {
         nonce: &nonce,
         pin: None,
     };
-    let challenge = write_challenge(&node, &nonce);
+    let challenge = write_challenge(&node, &nonce, None);
     let padded = |bytes: usize| challenge.clone() + &" ".repeat(bytes - challenge.len());
     let read = |text: &str| read_challenge(Frame::Text(text.as_bytes()), &view);
     assert!(read(&padded(MAX_HANDSHAKE_BYTES)).is_ok());
@@ -265,30 +267,51 @@ fn what_is_no_note_shows_no_account() {
 }
 
 #[test]
-fn a_note_lets_read_where_its_command_and_policy_do() {
-    let account = key(1);
-    let session = key(2).did();
-    let shown = |command: &str, space: &str| {
-        let policy = format!(r#"[["==",".space","{space}"]]"#);
-        let policy = json::read(policy.as_bytes(), 8).unwrap();
-        let payload = Object::from([
-            ("iss", Value::from(account.did().to_string())),
-            ("aud", session.to_string().into()),
-            ("sub", account.did().to_string().into()),
-            ("cmd", command.into()),
-            ("pol", policy),
+fn only_an_unrestricted_note_from_the_pinned_account_satisfies_an_account_pin() {
+    let (account, node, client) = (key(1), key(2), key(3).did());
+    let (pin, nonce) = (account.did(), Nonce([1; 16]));
+    let view = ClientView {
+        did: &client,
+        space: "bspace",
+        nonce: &nonce,
+        pin: Some(&pin),
+    };
+    let challenge = write_challenge(&node.did(), &nonce, None);
+    let challenge = read_challenge(Frame::Text(challenge.as_bytes()), &view).unwrap();
+    let check = |note: Value| {
+        let signature = node.sign(&welcome_label("bspace", &node.did(), &nonce));
+        let welcome = write_welcome(&node.did(), &signature);
+        let mut welcome = json::read(welcome.as_bytes(), 8).unwrap();
+        welcome.as_object_mut().unwrap().insert("note", note);
+        check_welcome(Frame::Text(&welcome.canonical()), &view, &challenge, 50_000)
+    };
+    let note = |issuer: &SigningKey, name: &str, value: Value| {
+        let mut payload = Object::from([
+            ("iss", Value::from(issuer.did().to_string())),
+            ("aud", node.did().to_string().into()),
+            ("sub", issuer.did().to_string().into()),
+            ("cmd", "/".into()),
+            ("pol", Value::Array(Vec::new())),
             ("nonce", "AAECAwQFBgcICQoL".into()),
             ("nbf", 0u32.into()),
-            ("exp", 100u32.into()),
+            ("exp", 100_000u32.into()),
         ]);
-        let payload = Object::from([("note", sign_note(payload, &account))]);
-        shown_note(&payload.into(), &session, 99).unwrap()
+        payload.insert(name, value);
+        sign_note(payload, issuer)
     };
-    assert!(lets_read(&shown("/", "bspace"), "bspace"));
-    assert!(lets_read(&shown("/record", "bspace"), "bspace"));
-    assert!(lets_read(&shown("/record/read", "bspace"), "bspace"));
-    assert!(!lets_read(&shown("/record/read", "bother"), "bspace"));
-    assert!(!lets_read(&shown("/record/write", "bspace"), "bspace"));
+    assert_eq!(check(note(&account, "cmd", "/".into())), Ok(()));
+    let policy = json::read(br#"[["==",".space","bspace"]]"#, 8).unwrap();
+    for refused in [
+        Value::Null,
+        note(&key(4), "cmd", "/".into()),
+        note(&account, "cmd", "/record".into()),
+        note(&account, "pol", policy),
+        note(&account, "sub", "space:bspace".into()),
+        note(&account, "aud", client.to_string().into()),
+        note(&account, "exp", 100u32.into()),
+    ] {
+        assert_eq!(check(refused), Err(WelcomeError::PinMismatch));
+    }
 }
 
 #[test]

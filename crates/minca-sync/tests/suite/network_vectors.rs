@@ -5,6 +5,7 @@ use minca_record::{
     derive::invite_topic,
     did::Did,
     json::{self, MESSAGE_DEPTH},
+    required::required_to_read,
     url::NodeUrl,
 };
 use minca_sync::{
@@ -15,7 +16,7 @@ use minca_sync::{
     peer_state::{Membership, Peer, PeerState, Shown, peer_state},
     relay::{ROOM_LABEL, mail_id, room, turn_credential, turn_username},
     request::Target,
-    who::{lets_read, shown_note},
+    who::shown_note,
 };
 use serde_json::Value;
 
@@ -129,7 +130,10 @@ fn every_note_shows_the_account_given() {
             .as_str()
             .map(|account| Did::parse(account).unwrap());
         for (space, expected) in case["letsRead"].as_object().into_iter().flatten() {
-            assert_eq!(*expected, lets_read(shown.as_ref().unwrap(), space));
+            assert_eq!(
+                *expected,
+                shown.as_ref().unwrap().grants(&required_to_read(space))
+            );
         }
         assert_eq!(shown.map(|note| note.root()), account, "{}", case["why"]);
         if account.is_some() {
@@ -167,14 +171,11 @@ impl Membership for Given<'_> {
     }
 }
 
-fn peer_of(peer: &Value, reads: bool) -> Peer {
+fn peer_of(peer: &Value) -> Peer {
     let who = match (peer["whoArrived"].as_bool().unwrap(), &peer["whoAccount"]) {
         (false, _) => None,
         (true, Value::Null) => Some(Shown::Nothing),
-        (true, account) => Some(Shown::Account {
-            account: did(account),
-            reads,
-        }),
+        (true, account) => Some(Shown::Account(did(account))),
     };
     Peer {
         session: did(&peer["session"]),
@@ -189,7 +190,7 @@ fn every_peer_is_in_the_state_given() {
     for case in cases(&file("network.json"), "peerStates", 15) {
         let state = match peer_state(
             &mut Given(&case["space"]),
-            &peer_of(&case["peer"], true),
+            &peer_of(&case["peer"]),
             case["nowMs"].as_u64().unwrap(),
         ) {
             PeerState::Open => "open",
@@ -199,25 +200,6 @@ fn every_peer_is_in_the_state_given() {
         };
         assert_eq!(state, case["expect"], "{}", case["why"]);
     }
-}
-
-#[test]
-fn a_note_that_lets_nobody_read_makes_no_reader() {
-    let network = file("network.json");
-    let state = |id: &str, reads| {
-        let case = cases(&network, "peerStates", 15);
-        let case = case.iter().find(|case| case["id"] == id).unwrap();
-        let now = case["nowMs"].as_u64().unwrap();
-        peer_state(
-            &mut Given(&case["space"]),
-            &peer_of(&case["peer"], reads),
-            now,
-        )
-    };
-    assert_eq!(state("changed-member", true), PeerState::Open);
-    assert_eq!(state("changed-member", false), PeerState::Gone);
-    // One who lost their place is known by any good note.
-    assert_eq!(state("due-former", false), PeerState::Silent);
 }
 
 #[test]

@@ -157,8 +157,17 @@ impl Adding {
         let last = u32::try_from(file.len().div_ceil(CHUNK as usize) - 1).unwrap();
         let id = named(file).id;
         self.ask(connection, &id, &Asked::Chunks(0..=last)).await;
-        let (came, missing) = self.answer(connection).await;
-        came == file && missing.is_empty()
+        let mut all = Vec::new();
+        loop {
+            let (came, missing) = self.answer(connection).await;
+            all.extend_from_slice(&came);
+            let Some(Part::Chunk(next)) = missing.first().filter(|_| !came.is_empty()) else {
+                return all == file && missing.is_empty();
+            };
+            let rest = Asked::Chunks(*next..=last);
+            let want = |out: &mut Vec<u8>| write_want_file(out, RequestId::from(7), &id, &rest);
+            self.host.front.say_sync(connection, want).await;
+        }
     }
 }
 

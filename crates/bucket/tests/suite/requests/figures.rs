@@ -28,7 +28,7 @@ pub(crate) const MOST_PUTS: u64 = 300;
 /// Requests by which a space with so many objects is deleted.
 pub(crate) const MOST_TO_DELETE: u64 = 20;
 /// Requests by which a file of 1 GiB may be put, and read.
-pub(crate) const MOST_FOR_A_FILE: (u64, u64) = (210, 70);
+pub(crate) const MOST_FOR_A_FILE: (u64, u64) = (210, 1_030);
 /// What a compacted bucket may have for each byte of the versions held.
 pub(crate) const MOST_BYTES: f64 = 1.3;
 
@@ -248,10 +248,11 @@ pub(crate) async fn bytes_kept() -> (f64, f64) {
     (before as f64 / held as f64, after as f64 / held as f64)
 }
 
-/// Requests by which a file of 1 GiB is put, and read by stretches of 64 chunks, as peers ask for
-/// them: counted on one of an eighth of that, and what grows with the size taken as often as it
+/// Requests by which a file of 1 GiB is put, and read one capped reply at a
+/// time: counted on one of an eighth of that, and what grows with the size taken as often as it
 /// would come.
 pub(crate) async fn a_large_file() -> (u64, u64) {
+    const REPLY: u64 = minca_sync::message::MAX_CHUNKS_PER_REPLY as u64 * CHUNK;
     const EIGHTH: u64 = 128 << 20;
     let host = Host::new().await;
     let (counted, bucket) = host.counted_folder().await;
@@ -278,8 +279,8 @@ pub(crate) async fn a_large_file() -> (u64, u64) {
 
     assert!(bucket.chunk_list(&place, EIGHTH).await.unwrap().is_some());
     let listed = counted.take().all();
-    for start in (0..EIGHTH).step_by(64 * CHUNK as usize) {
-        let range = start..start + 64 * CHUNK;
+    for start in (0..EIGHTH).step_by(REPLY as usize) {
+        let range = start..start + REPLY;
         let mut stretch = bucket.read_file(&place, range).await.unwrap().unwrap();
         while stretch.try_next().await.unwrap().is_some() {}
     }

@@ -110,3 +110,19 @@ fn a_part_that_one_device_after_the_other_holds_up_makes_way() {
     meeting.host.event(Event::File(FileEvent::RoomWanted));
     assert!(meeting.host.files.is_quiet());
 }
+
+#[test]
+fn a_peer_that_sends_one_chunk_per_reply_is_asked_for_the_rest() {
+    let file = stored(2 << 20, 1);
+    let mut meeting = Meeting::new(EngineConfig::default());
+    meeting.push("a", &[named(&file)]);
+    let mut wants = meeting.asked(7);
+    while let Some(want) = wants.pop() {
+        let mut parts = want.asked.parts();
+        let first = parts.next().unwrap();
+        meeting.send(7, &want, first, &super::bytes_of(&file, first).unwrap());
+        meeting.done(7, &want, parts.collect());
+        wants.extend(meeting.asked(7));
+    }
+    assert!(meeting.holds(&file));
+}

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use engine::rows::{Batch, FileToFetch, FilesToFetch, part_bytes};
-use engine::{
-    Event, FileEffect, FileEvent, FileKept, FileRead, JobId, StoreFailure, file_messages,
-};
+use engine::{Event, FileEffect, FileEvent, FileKept, FileRead, JobId, StoreFailure, file_frames};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::{CHUNK, ChunkList, FileId, NamedFile};
@@ -35,6 +33,8 @@ pub struct Files {
     pub watches_room: bool,
     /// Being read for a peer: what is asked for, and the next of its parts.
     reading: HashMap<JobId, (WantFile, usize)>,
+    /// Reads started, each of which is one request to a real bucket.
+    pub opened: usize,
     /// How many bytes there is room for beyond what is kept.
     pub room: Option<u64>,
     /// The next parts that can't be put.
@@ -176,6 +176,7 @@ impl Files {
             FileEffect::Open {
                 peer, job, want, ..
             } => {
+                self.opened += 1;
                 self.reading.insert(job, (want, 0));
                 let read = self.read_on(node, job);
                 FileEvent::Read { peer, job, read }
@@ -277,7 +278,7 @@ impl Files {
         };
         *next += 1;
         FileRead {
-            messages: file_messages(node, want, part, 0, &bytes),
+            messages: file_frames(node, want, part, 0, &bytes),
             missing: None,
         }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use engine::rows::Terms;
 use engine::{
     Count, Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, JobId, Lane, Millis, PeerId,
-    PeerMessage, ShownAccount, StoreFailure, Vetter,
+    PeerMessage, StoreFailure, Vetter,
 };
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -17,7 +17,7 @@ use minca_record::json::{Object, Value};
 use minca_sync::envelope::{Envelope, Kind};
 use minca_sync::frame::Frame;
 use minca_sync::message::{Message, PushUpdate};
-use minca_sync::who::{lets_read, shown_note};
+use minca_sync::who::shown_note;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -151,6 +151,7 @@ impl Host {
                     self.check_sent(&message);
                     self.sent.push((peer, message.to_vec()));
                 }
+                Effect::SendPriority { peer, message } => self.sent.push((peer, message.to_vec())),
                 Effect::Handled { peer, bytes } => {
                     self.handled += bytes;
                     *self.handled_by.entry(peer).or_default() += bytes;
@@ -189,6 +190,7 @@ impl Host {
     /// Nothing is acknowledged, passed on or summed that is not committed.
     fn check_sent(&self, message: &[u8]) {
         match read(message) {
+            PeerMessage::Sync(Message::File(_) | Message::FileDone(_)) => panic!("lacks priority"),
             PeerMessage::Sync(Message::Stored(stored)) => {
                 for id in &stored.ids {
                     assert!(
@@ -301,10 +303,7 @@ impl Host {
                 payload,
             } => {
                 let note = shown_note(&payload, &session, NOTES_READ_AT);
-                let shown = note.map(|note| ShownAccount {
-                    account: note.root(),
-                    lets_read: lets_read(&note, &self.space.id().to_string()),
-                });
+                let shown = note.map(|note| note.root());
                 Event::WhoChecked { peer, shown }
             }
             Effect::Read { job, wanted } => {

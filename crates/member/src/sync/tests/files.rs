@@ -1,7 +1,7 @@
 //! Files from one machine to another.
 
 use minca_record::files::{CHUNK, ChunkList, NamedFile};
-use minca_sync::message::{Asked, write_file_done};
+use minca_sync::message::{Asked, Part, write_file_done, write_want_file};
 
 use super::*;
 use crate::files::{SealedFile, content_length, entry};
@@ -159,21 +159,53 @@ fn asked(payloads: &VecDeque<Vec<u8>>) -> Vec<Asked> {
 }
 
 #[test]
-fn as_many_chunks_are_asked_for_at_once_as_may_be_and_no_more() {
-    let (mut pair, mut wires, named) = with_stored(&vec![7; 100 * CHUNK as usize]);
+fn chunks_left_out_of_a_reply_are_requested_again() {
+    let bytes = content(20 * CHUNK as usize);
+    let (mut pair, mut wires, named) = with_stored(&bytes);
     begin(&mut pair, &mut wires, named);
-    let mut all = Vec::new();
-    while all.len() < 3 {
-        let next = asked(&wires.to[0]);
-        assert!(next.len() <= 1, "{next:?} would be more than 64 chunks");
-        all.extend(next);
+    wires.deliver(&mut pair, 0);
+    while wires.deliver(&mut pair, 1) {}
+    assert_eq!(
+        asked(&wires.to[0]),
+        [0..=3, 4..=7, 8..=11, 12..=15].map(Asked::Chunks)
+    );
+    // The peer sends one chunk per reply.
+    while let Some(payload) = wires.to[0].front_mut() {
+        let Message::WantFile(want) = parse(payload) else {
+            panic!("expected a want-file");
+        };
+        let Some(Part::Chunk(first)) = want.asked.parts().next() else {
+            panic!("expected chunks");
+        };
+        payload.clear();
+        write_want_file(payload, want.id, &want.file, &Asked::Chunks(first..=first));
         wires.deliver(&mut pair, 0);
-        wires.deliver(&mut pair, 1);
+        while wires.deliver(&mut pair, 1) {}
     }
-    // A host asks its bucket once for each.
-    let chunks = [0..=63, 64..=99].map(Asked::Chunks);
-    assert_eq!(all[0], Asked::List);
-    assert_eq!(all[1..], chunks);
+    assert_eq!(ended(&pair, &wires, named), Ok(()));
+    assert!(stored(&mut pair[1], named) == bytes);
+}
+
+fn parse(payload: &[u8]) -> Message {
+    Message::read(read(payload, MESSAGE_DEPTH).unwrap()).unwrap()
+}
+
+#[test]
+fn replies_are_capped_and_interleaved() {
+    let (mut pair, mut wires, named) = with_stored(&content(6 * CHUNK as usize));
+    for (id, chunks) in [(1, 0..=5), (2, 5..=5)] {
+        let mut payload = Vec::new();
+        write_want_file(&mut payload, id.into(), &named.id, &Asked::Chunks(chunks));
+        wires.to[0].push_back(payload);
+        wires.deliver(&mut pair, 0);
+    }
+    let mut missing = Vec::new();
+    while missing.len() < 2 {
+        if let Message::FileDone(done) = parse(&take(&mut pair, &mut wires, 1)) {
+            missing.push(done.missing);
+        }
+    }
+    assert_eq!(missing, [vec![], vec![Part::Chunk(4), Part::Chunk(5)]]);
 }
 
 #[test]

@@ -213,7 +213,7 @@ pub fn files(folder: PathBuf) -> Vec<PathBuf> {
 /// What a peer is sent, if it is a sync message.
 pub fn sync_of(message: ToFront) -> Option<Message> {
     match message {
-        ToFront::Send { bytes, .. } => {
+        ToFront::Send { bytes, .. } | ToFront::SendPriority { bytes, .. } => {
             let envelope = Envelope::read(Frame::Binary(&bytes)).unwrap().unwrap();
             Message::read(envelope.payload).ok()
         }
@@ -330,7 +330,8 @@ impl Front {
                 ToFront::Admitted { connection }
                 | ToFront::Refused { connection, .. }
                 | ToFront::Close { connection, .. } => *connection,
-                ToFront::Send { connection, bytes } => {
+                ToFront::Send { connection, bytes }
+                | ToFront::SendPriority { connection, bytes } => {
                     let (connection, bytes) = (*connection, bytes.len() as u32);
                     self.say(ToWorker::Room { connection, bytes }).await;
                     connection
