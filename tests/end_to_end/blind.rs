@@ -14,7 +14,8 @@ fn files_hold(folder: &Path, text: &str) -> bool {
         if entry.file_type().unwrap().is_dir() {
             return files_hold(&entry.path(), text);
         }
-        let bytes = std::fs::read(entry.path()).unwrap();
+        // The running host may have renamed a temporary file.
+        let bytes = std::fs::read(entry.path()).unwrap_or_default();
         bytes.windows(text.len()).any(|it| it == text.as_bytes())
     })
 }

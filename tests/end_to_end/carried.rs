@@ -169,6 +169,7 @@ async fn who_lost_all_but_key_and_bucket_carries_for_the_same_accounts() {
     assert!(status.is_carrying);
     assert_eq!(status.spaces, 2);
 
+    kit.until_restored(3).await;
     let node = format!("ws://{}/peer#{}", kit.host().listening(), kit.host().did());
     member(&second, &["join", card]).await;
     member(&second, &["sync", "--node", &node]).await;

@@ -51,19 +51,6 @@ async fn stored(config: &Config, space: ContentId) -> (OpenedSpace, Vec<StoredVe
     (opened, versions)
 }
 
-/// Waits until a host has taken in what was brought to its bucket.
-async fn until_it_is_there(kit: &Kit) {
-    let began = std::time::Instant::now();
-    while !kit
-        .metrics()
-        .await
-        .contains("minca_host_restored_spaces_total 1\n")
-    {
-        assert!(began.elapsed() < WAIT, "the space was not taken in");
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
-}
-
 /// Whether another device of the account finds at a host what the first one has.
 async fn serves_all(kit: &mut Kit, filled: &Stopped) {
     let mut other = kit.device(&filled.account, &filled.space, true);
@@ -97,7 +84,7 @@ async fn a_space_leaves_a_running_host_and_is_the_same_at_another() {
         if !is_running {
             there.restart().await;
         }
-        until_it_is_there(&there).await;
+        there.until_restored(1).await;
         serves_all(&mut there, &filled).await;
         assert!(there.host().worker().flush().await);
         filled.kit.stop().await;
@@ -134,7 +121,7 @@ async fn what_a_host_has_already_is_kept_beside_what_comes() {
     connection.sync_until_level(&mut other, WAIT).await.unwrap();
 
     run(&there, &["import", file]).await;
-    until_it_is_there(&there).await;
+    there.until_restored(1).await;
     // Whoever was connected is told to dial again, and finds all of it.
     let ended = connection.drive(&mut other, WAIT, |_| false).await;
     assert!(ended.unwrap_err().to_string().contains("1013"));
@@ -175,6 +162,7 @@ async fn spaces_leave_a_host_on_postgres_and_unpacked_they_are_a_bucket_to_resto
     let restored = restore::run(&there.config(), false).await.unwrap();
     assert_eq!((restored.listed, restored.lost), (2, 2));
     there.restart().await;
+    there.until_restored(2).await;
     serves_all(&mut there, &filled).await;
 
     let mut reader = PostgresReader::open(&options).await.unwrap();
@@ -259,7 +247,7 @@ async fn files_that_are_damaged_are_told_before_the_space_is_anywhere_else() {
     let there = Kit::start(LinkKind::Channel).await;
     let told = run(&there, &["import", tar]).await;
     assert!(told.contains("1 files, 1 left out: damaged"), "{told}");
-    until_it_is_there(&there).await;
+    there.until_restored(1).await;
     there.finish().await;
     adding.kit.finish().await;
 }

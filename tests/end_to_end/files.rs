@@ -15,6 +15,7 @@ use minca_record::constitution::Visibility;
 use minca_record::files::MAX_FILE_SIZE;
 use minca_record::version::Version;
 use store::{SqliteReader, Store};
+use testkit::{eventually, eventually_eq};
 
 use crate::kit::{Kit, WAIT, body, found, now};
 use crate::restoring::lose_the_database;
@@ -170,6 +171,7 @@ async fn a_file_outlives_the_database_and_damage_is_found_and_mended() {
     lose_the_database(&adding.kit);
     restore::run(&adding.kit.config(), false).await.unwrap();
     adding.kit.restart().await;
+    adding.kit.until_restored(1).await;
     assert!(adding.fetched(&file).await == bytes);
     adding.kit.stop().await;
 
@@ -190,9 +192,7 @@ async fn a_file_outlives_the_database_and_damage_is_found_and_mended() {
         reader.close().await;
         !files.files.is_empty()
     };
-    while !is_wanted().await {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually!(is_wanted().await);
     adding.bring_again(&file).await;
     assert!(adding.fetched(&file).await == bytes);
     adding.kit.stop().await;
@@ -301,13 +301,7 @@ async fn what_no_version_names_any_more_leaves_the_bucket() {
     stored.await.unwrap();
     // A host looks for what to delete as it starts, and every hour.
     adding.kit.restart().await;
-    tokio::time::timeout(WAIT, async {
-        while adding.in_bucket().len() != 1 {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    })
-    .await
-    .expect("its bytes are gone from the bucket");
+    eventually_eq!(adding.in_bucket().len(), 1);
     adding.kit.finish().await;
 }
 

@@ -26,6 +26,7 @@ use tempfile::{NamedTempFile, TempDir};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
+use testkit::eventually;
 use testkit::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
 
 /// How long anything may take that takes a moment.
@@ -161,6 +162,12 @@ impl Kit {
     /// The host's metrics, as text.
     pub async fn metrics(&self) -> String {
         metrics_at(self.host().metrics_listening()).await
+    }
+
+    /// Waits until `count` spaces have been restored from the bucket.
+    pub async fn until_restored(&self, count: usize) {
+        let line = format!("minca_host_restored_spaces_total {count}\n");
+        eventually!(self.metrics().await.contains(&line));
     }
 
     /// The bucket's folder.

@@ -47,6 +47,7 @@ async fn a_space_is_found_where_another_device_had_it_kept_and_after_all_was_los
     let swept = sweep(&kit).await;
     assert!(swept.ran);
     assert_eq!((swept.forgotten, swept.unexplained), (0, 0));
+    kit.until_restored(1).await;
     member(&third, &["join", card]).await;
     member(&third, &["sync", "--node", &node(&kit)]).await;
     assert!(member(&third, &["list"]).await.contains("kept"));

@@ -16,6 +16,7 @@ use store::{Holder, PostgresStore, Shard, Store, TakeLease};
 use crate::kit::{Kit, WAIT, body, config_of, found, now, texts};
 use crate::meeting::meet_at;
 use testkit::postgres_server::Server;
+use testkit::{eventually, eventually_eq};
 
 /// The variable that may hold a password.
 const URL: &str = "HOLDFAST_STORE_URL";
@@ -235,12 +236,12 @@ async fn a_host_that_stands_by_for_another_says_how_it_is_and_serves_once_a_leas
         let answer = member::raw::http(metrics, request.as_bytes(), WAIT).await?;
         Ok::<_, member::raw::RawOpenError>((answer.status, String::from_utf8(answer.body).unwrap()))
     };
-    while ask("/live").await.is_err() {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually!(ask("/live").await.is_ok());
     assert_eq!(ask("/live").await.unwrap().0, 200);
-    let not_ready = ask("/ready").await.unwrap();
-    assert_eq!(not_ready, (503, "a lease of the database\n".to_owned()));
+    eventually_eq!(
+        ask("/ready").await.unwrap(),
+        (503, "a lease of the database\n".to_owned())
+    );
     let client = AdminClient::new(folder.path());
     let refused = client.send(Method::GET, "/admin/carried", Vec::new()).await;
     let Err(CallError::Refused(StatusCode::SERVICE_UNAVAILABLE, _)) = refused else {

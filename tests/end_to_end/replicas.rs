@@ -31,6 +31,7 @@ use crate::kit::{HEARD, WAIT, body, found_by, hold_none, metrics_at, now, replic
 use crate::postgres::divide;
 use crate::served::{LOG, Process, Served};
 use subscriber::Subscriber;
+use testkit::eventually;
 use testkit::postgres_server::Server;
 
 /// One for each of two processes.
@@ -209,9 +210,7 @@ async fn connect(served: &Served, device: &mut Replica) -> Connection {
 /// Waits until something is so.
 async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let wait = async {
-        while !is_so().await {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
+        eventually!(is_so().await);
     };
     let came = tokio::time::timeout(TAKEN_OVER_WITHIN, wait).await;
     came.unwrap_or_else(|_| panic!("waited for long until {what}"));

@@ -3,6 +3,7 @@
 use holdfast::host::{Host, HostError, LinkKind};
 use holdfast::restore;
 use member::identity::Account;
+use member::replica::Replica;
 use member::space::Space;
 use minca_record::constitution::Visibility;
 
@@ -75,15 +76,18 @@ async fn comes_back(mut kit: Kit) {
     let mut other = kit.device(&account, &space, false);
     let mut connection = kit.connect(&mut other).await;
     connection.sync_until_level(&mut other, WAIT).await.unwrap();
-    assert_eq!(texts(&other), texts(&device));
-    assert_eq!(other.holdings().len(), device.holdings().len());
+    // A device may be admitted before the restore has finished.
+    let has_all = |other: &Replica| {
+        other.holdings().len() == device.holdings().len() && texts(other) == texts(&device)
+    };
+    connection.drive(&mut other, WAIT, has_all).await.unwrap();
 
     // What was lost and is there again takes new versions, and none is written twice.
     let after = other.create("app.note", body("after"), now()).unwrap();
     connection.push(&mut other, &after).await.unwrap();
     connection.sync_until_level(&mut other, WAIT).await.unwrap();
     connection.close(&mut other).await;
-    until_all_are_back(&kit, 2).await;
+    kit.until_restored(2).await;
     assert!(kit.host().worker().flush().await);
     let metrics = kit.metrics().await;
     assert!(
@@ -157,22 +161,13 @@ async fn a_space_that_was_held_again_amid_its_deletion_is_restored() {
     assert_eq!((restored.lost, restored.deleting), (1, 0));
     assert!(!note.exists());
     kit.restart().await;
+    kit.until_restored(1).await;
     let mut other = kit.device(&account, &space, false);
     let mut connection = kit.connect(&mut other).await;
     connection.sync_until_level(&mut other, WAIT).await.unwrap();
     assert_eq!(texts(&other), ["kept"]);
     connection.close(&mut other).await;
     kit.finish().await;
-}
-
-/// Waits until so many spaces were read back.
-pub async fn until_all_are_back(kit: &Kit, count: usize) {
-    let line = format!("minca_host_restored_spaces_total {count}\n");
-    let began = std::time::Instant::now();
-    while !kit.metrics().await.contains(&line) {
-        assert!(began.elapsed() < WAIT, "not all spaces were read back");
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,6 +6,7 @@ use holdfast::admin_client::AdminClient;
 use holdfast::host::LinkKind;
 use hyper::Method;
 use serde_json::{Value, json};
+use testkit::eventually;
 
 use crate::carried::{keep_secret, member, try_member};
 use crate::kit::Kit;
@@ -56,11 +57,11 @@ async fn who_takes_too_much_hears_of_it_and_makes_room_by_deleting() {
     member(&device, &["host", "use", &url]).await;
     keep_secret(&mut kit, &device);
 
+    eventually!(status(&device).await["bytes"].as_u64() > Some(120_000));
     let roomy = status(&device).await;
     let (bytes, subscription) = (&roomy["bytes"], roomy["subscription"].as_str().unwrap());
     kit.secret(subscription);
     let bytes = bytes.as_u64().unwrap();
-    assert!(bytes > 120_000, "{roomy}");
     assert_eq!(roomy["full"], false);
 
     // A file that there is no room for isn't begun, and others are.

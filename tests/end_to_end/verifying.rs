@@ -253,9 +253,11 @@ async fn serves_all(stopped: &Stopped, config: &Config) {
     let connection = Connection::open(&url, &mut other, Options::default()).await;
     let mut connection = connection.unwrap();
     connection.sync_until_level(&mut other, WAIT).await.unwrap();
+    // A device may be admitted before the restore has finished.
+    let expected = (texts(&stopped.device), stopped.device.holdings().len());
+    let has_all = |other: &Replica| (texts(other), other.holdings().len()) == expected;
+    connection.drive(&mut other, WAIT, has_all).await.unwrap();
     connection.close(&mut other).await;
-    assert_eq!(texts(&other), texts(&stopped.device));
-    assert_eq!(other.holdings().len(), stopped.device.holdings().len());
     assert!(host.stop().await);
 }
 

@@ -11,7 +11,7 @@ use testkit::postgres_server::Server;
 
 use crate::kit::{Kit, WAIT, body, found, now};
 use crate::postgres::divide;
-use crate::restoring::{lose_the_database, until_all_are_back};
+use crate::restoring::lose_the_database;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extreme_versions_round_trip_through_sqlite_and_the_bucket() {
@@ -23,7 +23,7 @@ async fn extreme_versions_round_trip_through_sqlite_and_the_bucket() {
     lose_the_database(&kit);
     restore::run(&kit.config(), false).await.unwrap();
     kit.restart().await;
-    until_all_are_back(&kit, 1).await;
+    kit.until_restored(1).await;
     assert_served(&mut kit, &writer, &versions, true).await;
     kit.finish().await;
 }

@@ -63,6 +63,13 @@ impl<S: ObjectStore + MultipartStore + ?Sized> Counted<S> {
         }
     }
 
+    /// The requests made during the next `period`. Resets the counts.
+    pub async fn during(&self, period: std::time::Duration) -> Requests {
+        self.take();
+        tokio::time::sleep(period).await;
+        self.take()
+    }
+
     /// What was asked for since this was last called.
     pub fn take(&self) -> Requests {
         std::mem::take(&mut *self.requests.lock().unwrap())

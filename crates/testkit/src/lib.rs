@@ -10,6 +10,7 @@ pub mod far_link;
 pub mod file_client;
 pub mod garage_server;
 pub mod pen;
+pub mod poll;
 pub mod postgres_server;
 pub mod s3_server;
 pub mod shapes;

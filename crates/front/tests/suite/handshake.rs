@@ -3,6 +3,7 @@
 use crate::support::*;
 use link::ToWorker;
 use std::time::Duration;
+use testkit::eventually_eq;
 
 #[tokio::test]
 async fn a_reader_of_a_private_space_is_welcomed() {
@@ -24,8 +25,8 @@ async fn a_reader_of_a_private_space_is_welcomed() {
         .await;
     assert_eq!(admit, (space, key(2).did(), Some(read_key().did())));
     assert_eq!(host.handshakes("admitted"), 1);
-    assert_eq!(host.sockets("open"), 1);
-    assert_eq!(host.sockets("handshake"), 0);
+    eventually_eq!(host.sockets("open"), 1);
+    eventually_eq!(host.sockets("handshake"), 0);
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 use crate::support::*;
 use std::time::Duration;
+use testkit::eventually;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -14,8 +15,7 @@ async fn shutting_down_closes_every_socket_1001_after_what_waits() {
     let idle = TcpStream::connect(host.address).await.unwrap();
     host.worker.sends(connection, vec![1; 2_000_000]).await;
     host.worker.sends(connection, "stored").await;
-    // Both have come: the first byte of the first is there.
-    admitted.stream.readable().await.unwrap();
+    eventually!(host.metrics.message_memory.get() >= 2_000_006);
     let shutdown = tokio::spawn(host.handle.shutdown());
     assert_eq!(admitted.read_binary().await.len(), 2_000_000);
     assert_eq!(admitted.closed_after(b"stored").await, Some(1001));

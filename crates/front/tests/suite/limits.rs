@@ -4,6 +4,7 @@ use crate::support::*;
 use front::{Rate, TrustedProxy};
 use link::{INBOUND_WINDOW, ToFront, ToWorker};
 use std::time::Duration;
+use testkit::{eventually, eventually_eq};
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
@@ -21,7 +22,7 @@ async fn a_silent_peer_is_pinged_and_ended_without_a_close() {
     }
     assert_eq!(pings, 2);
     assert_eq!(host.worker.gone().await, connection);
-    assert_eq!(host.metrics.closes.with_label_values(&["ended"]).get(), 1);
+    eventually_eq!(host.metrics.closes.with_label_values(&["ended"]).get(), 1);
     assert_eq!(host.limited("silent"), 1);
 }
 
@@ -69,7 +70,7 @@ async fn a_peer_that_never_reads_is_ended_and_costs_at_most_its_window() {
     }
     // The system takes some of it; then nothing moves any more.
     assert_eq!(host.worker.gone().await, connection);
-    assert_eq!(host.metrics.message_memory.get(), 0);
+    eventually_eq!(host.metrics.message_memory.get(), 0);
     assert_eq!(host.limited("stalled"), 1);
     drop(client);
 }
@@ -97,9 +98,7 @@ async fn a_worker_that_sends_beyond_the_window_loses_the_connection() {
     }
     // The client takes nothing until the host has had enough.
     let closed = host.metrics.closes.with_label_values(&["1011"]);
-    while closed.get() == 0 {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    eventually!(closed.get() > 0);
     // The message begun is finished; the others are not.
     assert_eq!(client.read_binary().await.len(), 16 << 20);
     assert_eq!(client.closed().await, Some(1011));
@@ -129,9 +128,7 @@ async fn a_worker_without_room_is_a_socket_not_read() {
     assert!(timeout(A_WHILE, host.worker.heard.recv()).await.is_err());
     assert!(!writing.is_finished());
     // What is in memory is the window and one message read ahead.
-    while host.metrics.message_memory.get() != 4 * size as i64 {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    eventually_eq!(host.metrics.message_memory.get(), 4 * size as i64);
     for n in 3..40 {
         let bytes = size as u32;
         let room = ToFront::Room { connection, bytes };
@@ -236,7 +233,7 @@ async fn half_open_sockets_do_not_delay_a_good_one() {
         half_open.push(host.dial(&public_space().to_string()).await);
     }
     let (_client, _) = host.admitted(2).await;
-    assert_eq!(host.sockets("handshake"), 200);
+    eventually_eq!(host.sockets("handshake"), 200);
 }
 
 #[tokio::test]
@@ -249,19 +246,15 @@ async fn over_the_memory_the_oldest_unfinished_message_goes_with_its_socket() {
     let (mut first, oldest) = host.admitted(2).await;
     let unfinished = frame(BINARY, &vec![0; 1 << 20]);
     first.send_raw(&unfinished).await;
-    while host.metrics.message_memory.get() < 1 << 20 {
-        tokio::task::yield_now().await;
-    }
+    eventually!(host.metrics.message_memory.get() >= 1 << 20);
     let (mut second, _) = host.admitted(3).await;
     second.send_raw(&unfinished).await;
-    while host.metrics.message_memory.get() < 2 << 20 {
-        tokio::task::yield_now().await;
-    }
+    eventually!(host.metrics.message_memory.get() >= 2 << 20);
     second.send_raw(&frame(0, &vec![0; 1 << 20])).await;
     assert_eq!(host.worker.gone().await, oldest);
     second.send(FIN, b"").await;
     assert_eq!(host.worker.message().await.len(), 2 << 20);
-    assert_eq!(host.limited("message_memory"), 1);
+    eventually_eq!(host.limited("message_memory"), 1);
 }
 
 #[tokio::test]
@@ -282,9 +275,7 @@ async fn full_of_what_peers_do_not_read_the_memory_is_freed_by_whoever_leaves_mo
         deaf.push((client, connection));
     }
     let (mut client, connection) = host.admitted_at("192.0.2.2", 5).await;
-    while host.metrics.message_memory.get() < 15 << 20 {
-        tokio::task::yield_now().await;
-    }
+    eventually!(host.metrics.message_memory.get() >= 15 << 20);
     // The largest of all, but its address has no other.
     host.worker.sends(connection, vec![0; 6 << 20]).await;
     let gone = host.worker.gone().await;
@@ -292,8 +283,8 @@ async fn full_of_what_peers_do_not_read_the_memory_is_freed_by_whoever_leaves_mo
     assert_eq!(client.read_binary().await.len(), 6 << 20);
     client.send(FIN | BINARY, b"served").await;
     assert_eq!(host.worker.message().await, "served");
-    assert_eq!(host.limited("message_memory"), 1);
-    assert_eq!(host.sockets("open"), 3);
+    eventually_eq!(host.limited("message_memory"), 1);
+    eventually_eq!(host.sockets("open"), 3);
 }
 
 #[tokio::test]
@@ -328,13 +319,9 @@ async fn over_the_memory_a_socket_that_is_closing_goes_at_once() {
     let mut host = Host::start(|config| config.limits.message_memory = 8 << 20).await;
     let (_deaf, closing) = host.admitted(2).await;
     host.worker.sends(closing, vec![0; 5 << 20]).await;
-    while host.metrics.message_memory.get() < 5 << 20 {
-        tokio::task::yield_now().await;
-    }
+    eventually!(host.metrics.message_memory.get() >= 5 << 20);
     host.worker.closes(closing, 1008).await;
-    while host.sockets("closing") == 0 {
-        tokio::task::yield_now().await;
-    }
+    eventually!(host.sockets("closing") > 0);
     let (mut client, connection) = host.admitted(3).await;
     host.worker.sends(connection, vec![0; 4 << 20]).await;
     assert_eq!(host.worker.gone().await, closing);
@@ -353,9 +340,7 @@ async fn a_node_whose_memory_is_full_takes_no_new_socket() {
     host.worker
         .hears_of(|message| matches!(message, ToWorker::Message { .. }).then_some(()))
         .await;
-    while host.metrics.message_memory.get() < 1000 {
-        tokio::task::yield_now().await;
-    }
+    eventually!(host.metrics.message_memory.get() >= 1000);
     let answer = plain(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
     assert!(answer.starts_with("HTTP/1.1 503 Node full"), "{answer}");
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::support::{Running, objects};
 use testkit::counted_requests::{Counted, Requests};
+use testkit::eventually_eq;
 use testkit::pen::{Draft, Pen, key, space};
 use worker::WorkerConfig;
 
@@ -28,6 +29,9 @@ async fn a_host_at_rest_asks_its_bucket_for_nothing() {
     host.front.next_stored(1).await;
     assert!(host.worker.flush().await);
     assert!(counted.take().puts > 0);
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    assert_eq!(counted.take(), Requests::default());
+    // Work that the flush triggered may still be finishing.
+    eventually_eq!(
+        counted.during(Duration::from_millis(300)).await,
+        Requests::default()
+    );
 }

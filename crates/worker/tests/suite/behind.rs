@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::support::{Running, objects};
 use testkit::bad_vendor::BadVendor;
 use testkit::pen::{Draft, Pen, key, space};
+use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
 #[tokio::test]
@@ -38,14 +39,12 @@ async fn a_bucket_that_takes_nothing_falls_behind_and_devices_write_on() {
         written += 1;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    assert!(bound.get() > 0);
-    assert_eq!(host.metrics.flush_failing.get(), 1);
+    eventually!(bound.get() > 0);
+    eventually_eq!(host.metrics.flush_failing.get(), 1);
     assert_eq!(host.segments(), 0);
 
     vendor.behave();
-    while behind.get() > 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    assert!(host.segments() > 0);
+    eventually_eq!(behind.get(), 0);
+    eventually!(host.segments() > 0);
     assert!(host.stop().await.0);
 }

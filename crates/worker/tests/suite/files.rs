@@ -16,6 +16,7 @@ use minca_sync::message::{Asked, Message, Part, RequestId, write_want_file};
 use serde_json::Value;
 use store::Store;
 use testkit::bad_vendor::{BadVendor, Told};
+use testkit::eventually;
 use testkit::pen::{Draft, Pen, id_of, key, space};
 use tokio::runtime::Runtime;
 use worker::WorkerConfig;
@@ -514,11 +515,5 @@ async fn what_is_dropped_leaves_the_bucket_while_the_worker_runs() {
     adding.until_kept(&[named(&file)]).await;
     assert_eq!(adding.in_bucket().0.len(), 2);
     adding.write(&Draft::after(&first, Some("two"))).await;
-    let is_gone = async {
-        while !adding.in_bucket().0.is_empty() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    let gone = tokio::time::timeout(Duration::from_secs(30), is_gone).await;
-    gone.expect("the file and its list are gone from the bucket");
+    eventually!(adding.in_bucket().0.is_empty());
 }

@@ -9,6 +9,7 @@ use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use store::Store;
 use testkit::pen::{Draft, Pen, id_of, key, space};
+use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
 /// Room for a few spaces as they open, and for many once they are.
@@ -46,9 +47,7 @@ async fn spaces(host: &Running, count: u64) -> Vec<Constitution> {
 
 /// Waits until so many spaces wait for memory.
 async fn until_waiting(host: &Running, count: i64) {
-    while host.metrics.waiting_for_memory.get() != count {
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+    eventually_eq!(host.metrics.waiting_for_memory.get(), count);
 }
 
 /// Has so many spaces used one after the other, again and again: somebody comes, finds what
@@ -157,9 +156,7 @@ async fn a_space_in_use_gives_back_what_it_can_have_again() {
     let edit = pen.write(&Draft::after(&first, Some(&"x".repeat(60_000))));
     host.front.push(1, &edit).await;
     let given_back = host.metrics.memory_freed.with_label_values(&["given-back"]);
-    while given_back.get() == 0 {
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+    eventually!(given_back.get() > 0);
     host.front.send_versions(1, &[first, edit]).await;
     assert_eq!(host.front.next_stored(1).await.len(), 2);
 }
@@ -199,12 +196,11 @@ async fn compare(joins: impl Iterator<Item = (ContentId, u64)>) {
         host.front.join(connection, space, key(peer).did()).await;
         host.front.next_hello(connection).await;
     }
-    measured.push((resident(), host.metrics.memory.get()));
-    let (took, said) = (measured[1].0 - measured[0].0, measured[1].1 - measured[0].1);
-    assert!(
-        said < 2 * took && took < 2 * said,
-        "said {said} bytes, took {took}"
-    );
+    let took = resident() - measured[0].0;
+    // Spaces report their memory periodically.
+    let said = || host.metrics.memory.get() - measured[0].1;
+    eventually!(took < 2 * said());
+    assert!(said() < 2 * took, "said {} bytes, took {took}", said());
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use minca_record::json::Object;
 use store::{Shard, Store};
 use testkit::counted_requests::{Counted, Requests};
 use testkit::pen::{Draft, Pen, key, space};
+use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
 /// Records written and edited: what is dropped of them takes several steps to leave the bucket.
@@ -97,9 +98,9 @@ async fn nothing_is_rewritten_or_deleted_until_told_and_then_all_of_it_is() {
     host.worker.go_on();
     until(|| compacted.get() > 0 && host.metrics.deleted.get() > 0).await;
     assert_eq!(host.metrics.paused.get(), 0);
-    assert!(host.metrics.segments.get() > between);
-    assert_eq!(host.store.spaces_to_delete(Shard(0), 1).await.unwrap(), []);
-    assert_eq!(host.store.dropped_bodies(&held.id()).await.unwrap(), []);
+    eventually!(host.metrics.segments.get() > between);
+    eventually_eq!(host.store.spaces_to_delete(Shard(0), 1).await.unwrap(), []);
+    eventually_eq!(host.store.dropped_bodies(&held.id()).await.unwrap(), []);
 
     host.worker.pause().await;
     let bucket = Bucket::new(through, "").unwrap();
@@ -134,7 +135,9 @@ async fn nothing_is_proven_until_told() {
         until(|| proven.get() > before).await;
         host.worker.pause().await;
         // A proof that was under way reads no more.
-        tokio::time::sleep(Duration::from_millis(20)).await;
-        counted.take();
+        eventually_eq!(
+            counted.during(Duration::from_millis(100)).await,
+            Requests::default()
+        );
     }
 }

@@ -9,6 +9,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use minca_record::segment::{SegmentName, SegmentWriter};
 use store::Store;
+use testkit::eventually;
 use testkit::pen::{Draft, Pen, id_of, key, space};
 use worker::WorkerConfig;
 
@@ -65,14 +66,6 @@ fn write(host: &Running, space: &Constitution, name: &str, bytes: &[u8]) -> Path
     folder.join(name)
 }
 
-async fn until(what: impl AsyncFn() -> bool) {
-    let began = std::time::Instant::now();
-    while !what().await {
-        assert!(began.elapsed() < Duration::from_secs(20), "it hangs");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
 async fn holds(host: &Running, space: &Constitution, versions: &[ContentId]) -> bool {
     let held = host.store.versions(&space.id(), versions, usize::MAX).await;
     held.unwrap().len() == versions.len()
@@ -117,7 +110,7 @@ async fn two_hosts_whose_folders_are_kept_level_see_each_others_versions() {
         assert!(holds(&hosts[to], &space, &all).await);
         let id = space.id();
         let left = || hosts[to].store.unsegmented(&id, 1);
-        until(async || left().await.unwrap().is_empty()).await;
+        eventually!(left().await.unwrap().is_empty());
     }
     for host in &hosts {
         assert!(host.worker.flush().await);
@@ -147,7 +140,7 @@ async fn what_is_no_segment_is_passed_over_and_what_waits_is_read_again() {
     let name = SegmentName::of(5, &huge).to_string();
     write(&host, &space, &name, &huge);
     host.front.join(1, space.id(), key(7).did()).await;
-    until(async || pulled(&host, "damaged") > 1 && pulled(&host, "waits") > 1).await;
+    eventually!(pulled(&host, "damaged") > 1 && pulled(&host, "waits") > 1);
     assert_eq!(
         pulled(&host, "read"),
         1,
@@ -156,9 +149,9 @@ async fn what_is_no_segment_is_passed_over_and_what_waits_is_read_again() {
     assert!(!holds(&host, &space, &[id_of(&second)]).await);
 
     put(&host, &space, 3, &[&first]);
-    until(async || pulled(&host, "read") == 3).await;
-    assert!(holds(&host, &space, &[id_of(&first), id_of(&second)]).await);
-    assert!(damaged.exists() && pulled(&host, "too_large") > 0);
+    eventually!(pulled(&host, "read") == 3);
+    eventually!(holds(&host, &space, &[id_of(&first), id_of(&second)]).await);
+    eventually!(damaged.exists() && pulled(&host, "too_large") > 0);
 }
 
 #[tokio::test]
@@ -181,11 +174,11 @@ async fn what_others_wrote_is_never_rewritten_or_deleted_and_what_they_take_away
         last = pen.write(&Draft::after(&last, Some("version")));
     }
     host.front.join(1, space.id(), key(1).did()).await;
-    until(async || pulled(&host, "read") == 12).await;
+    eventually!(pulled(&host, "read") == 12);
     host.front.push(1, &last).await;
     assert!(host.worker.flush().await);
     let compacted = host.metrics.compactions.with_label_values(&["done"]);
-    until(async || compacted.get() > 0).await;
+    eventually!(compacted.get() > 0);
     assert!(theirs.iter().all(|file| file.exists()));
 
     // What they take away is in the host's own segments then.
@@ -197,17 +190,18 @@ async fn what_others_wrote_is_never_rewritten_or_deleted_and_what_they_take_away
             .iter()
             .all(|key| !theirs[0].ends_with(&key.name))
     };
-    until(is_forgotten).await;
-    assert!(host.worker.flush().await);
-    let own: String = files(folder_of(&host, &space))
-        .iter()
-        .filter(|file| !file.to_str().unwrap().contains(OTHER))
-        .map(|file| std::fs::read_to_string(file).unwrap())
-        .collect();
-    assert!(own.contains(&ids[0].to_string()));
+    eventually!(is_forgotten().await);
+    let own = || {
+        files(folder_of(&host, &space))
+            .iter()
+            .filter(|file| !file.to_str().unwrap().contains(OTHER))
+            .map(|file| std::fs::read_to_string(file).unwrap_or_default())
+            .collect::<String>()
+    };
+    eventually!(host.worker.flush().await && own().contains(&ids[0].to_string()));
 
     host.worker.delete(space.id()).await.unwrap();
-    until(async || host.metrics.deleted.get() == 1).await;
+    eventually!(host.metrics.deleted.get() == 1);
     assert!(theirs[1..].iter().all(|file| file.exists()));
 }
 
@@ -228,7 +222,7 @@ async fn a_copy_that_is_refused_is_not_taken_for_the_genuine_version() {
     host.front.push(1, &genuine).await;
     host.front.next_stored(1).await;
     put(&host, &space, 2, &[&copy]);
-    until(async || pulled(&host, "read") == 2).await;
+    eventually!(pulled(&host, "read") == 2);
     assert!(host.worker.flush().await);
     assert_eq!(
         host.segments(),

@@ -9,6 +9,7 @@ use bucket::{Bucket, FilePlace, FolderStore, Pace, Progress, prove_space};
 use minca_record::constitution::Constitution;
 use minca_record::files::{ChunkList, NamedFile};
 use testkit::pen::{Draft, Pen, key, space};
+use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
 fn config() -> WorkerConfig {
@@ -83,11 +84,9 @@ async fn a_space_that_is_written_to_meanwhile_differs_in_nothing() {
 async fn a_space_is_proven_in_the_background_and_its_age_told() {
     let (folder, _, _) = store_some().await;
     let host = Running::start_again(folder, scrubbing(), "db").await;
-    while proofs(&host, "good") < 2 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!(proofs(&host, "good") >= 2);
     assert_eq!(proofs(&host, "differs") + proofs(&host, "failed"), 0);
-    assert!(host.metrics.oldest_proof.get() < 600);
+    eventually!(host.metrics.oldest_proof.get() < 600);
     assert!(host.stop().await.0);
 }
 
@@ -99,9 +98,7 @@ async fn a_damaged_segment_is_found_in_the_background_and_counted() {
     assert!(segments.len() > 1);
     std::fs::write(&segments[0], "{}").unwrap();
     let host = Running::start_again(folder, scrubbing(), "db").await;
-    while proofs(&host, "differs") == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!(proofs(&host, "differs") > 0);
     assert_eq!(proofs(&host, "good"), 0);
     assert!(host.stop().await.0);
 }
@@ -121,19 +118,15 @@ async fn what_was_set_aside_of_a_space_goes_once_it_was_read_back_and_proven() {
         ..scrubbing()
     };
     let host = Running::start_again(folder, config, "db").await;
-    while host.metrics.deleted.get() == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    assert_eq!(host.metrics.restored.get(), 1);
+    eventually!(host.metrics.deleted.get() > 0);
+    eventually_eq!(host.metrics.restored.get(), 1);
     let after = host.store.tally(&space.id()).await.unwrap().unwrap();
     assert_eq!(
         (after.versions, after.bytes),
         (before.versions, before.bytes)
     );
     let good = proofs(&host, "good");
-    while proofs(&host, "good") == good {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!(proofs(&host, "good") != good);
     assert_eq!(proofs(&host, "differs"), 0);
     // Its segments may have been put together, and nothing went with what was set aside.
     let (flushed, store, folder) = host.stop().await;
@@ -156,9 +149,7 @@ async fn of_a_space_too_large_to_be_proven_the_files_are_all_the_same() {
         ..scrubbing()
     });
     let host = host.await;
-    while proofs(&host, "too_large") == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!(proofs(&host, "too_large") > 0);
     assert_eq!(proofs(&host, "good"), 0);
 }
 
@@ -197,9 +188,7 @@ async fn damage_a_file(scrubbing: WorkerConfig) -> Running {
     store.close().await;
 
     let host = Running::start_again(folder, scrubbing, "db").await;
-    while proofs(&host, "mended") == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!(proofs(&host, "mended") > 0);
     let kept = host.store.kept_file(&space.id(), &list.id()).await;
     assert_eq!(kept.unwrap(), None);
     assert_eq!(proofs(&host, "differs"), 0);

@@ -13,6 +13,7 @@ use store::postgres::{PostgresOptions, migrate};
 use store::{Holder, Lease, NewSpace, PostgresStore, Shard, Store, TakeLease};
 use testkit::pen::{Draft, Pen, id_of, key, space};
 use testkit::postgres_server::Server;
+use testkit::{eventually, eventually_eq};
 use worker::{CarryError, WorkerConfig};
 
 const AN_HOUR: Duration = Duration::from_secs(3_600);
@@ -185,19 +186,15 @@ async fn what_a_worker_held_that_renews_nothing_is_served_by_the_other() {
     assert!(second.worker.flush().await);
     assert!(second.segments() > 0);
 
-    while second.metrics.shards.get() < i64::from(SHARDS) {
-        pause().await;
-    }
+    eventually!(second.metrics.shards.get() >= i64::from(SHARDS));
     first
         .store
         .around
         .renews_nothing
         .store(false, Ordering::SeqCst);
-    while !first.worker.has_lost_its_leases() {
-        pause().await;
-    }
+    eventually!(first.worker.has_lost_its_leases());
     assert!(!first.worker.is_ready());
-    assert!(second.worker.is_ready() && !second.worker.has_lost_its_leases());
+    eventually!(second.worker.is_ready() && !second.worker.has_lost_its_leases());
 }
 
 #[tokio::test]
@@ -225,10 +222,8 @@ async fn a_worker_goes_on_without_a_shard_that_it_lost_and_takes_it_back_once_it
     join_at_last(&mut host, &upper, key(1).did()).await;
     host.front.admit(1, lower.id(), key(1).did()).await;
     assert_eq!(host.front.next_code(1).await, 1013);
-    assert!(host.worker.is_ready() && !host.worker.has_lost_its_leases());
-    while host.metrics.shards.get() != i64::from(SHARDS) - 1 {
-        pause().await;
-    }
+    eventually!(host.worker.is_ready() && !host.worker.has_lost_its_leases());
+    eventually_eq!(host.metrics.shards.get(), i64::from(SHARDS) - 1);
 
     other.release_lease(&taken).await.unwrap();
     let reader = join_at_last(&mut host, &lower, key(1).did()).await;

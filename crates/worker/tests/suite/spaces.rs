@@ -15,6 +15,7 @@ use minca_record::json::Object;
 use minca_sync::envelope::write_who;
 use minca_sync::message::{Message, RequestId, write_want};
 use store::{Holder, Shard, Store, TakeLease};
+use testkit::eventually;
 use testkit::pen::{Draft, Pen, id_of, key, note as note_of, space};
 use worker::WorkerConfig;
 
@@ -258,9 +259,7 @@ async fn a_bucket_that_fails_is_written_to_again() {
     host.front.next_stored(1).await;
     assert!(!host.worker.flush().await, "stored, and not in the bucket");
     std::fs::remove_file(&blocks).unwrap();
-    while host.segments() == 0 {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    eventually!(host.segments() > 0);
 }
 
 #[tokio::test]
@@ -312,9 +311,7 @@ async fn a_bucket_that_fails_is_left_alone_for_a_while_whatever_is_due() {
         tokio::task::yield_now().await;
     }
     let tried = || host.metrics.flushes_failed.get();
-    while tried() == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!(tried() > 0);
     for _ in 0..20 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -354,7 +351,7 @@ async fn a_worker_whose_lease_was_taken_over_stores_nothing_and_says_so() {
     };
     let (mut host, space, mut pen) = running(config).await;
     host.front.join(1, space.id(), key(1).did()).await;
-    assert!(host.worker.is_ready() && !host.worker.has_lost_its_leases());
+    eventually!(host.worker.is_ready() && !host.worker.has_lost_its_leases());
 
     host.store
         .around
@@ -374,9 +371,7 @@ async fn a_worker_whose_lease_was_taken_over_stores_nothing_and_says_so() {
         .around
         .renews_nothing
         .store(false, Ordering::SeqCst);
-    while !host.worker.has_lost_its_leases() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually!(host.worker.has_lost_its_leases());
     assert!(!host.worker.is_ready());
 
     let version = note(&mut pen, "a");
@@ -405,15 +400,11 @@ async fn a_space_whose_lease_can_not_be_renewed_stores_nothing_until_it_is_and_k
         .around
         .renews_nothing
         .store(true, Ordering::SeqCst);
-    while host.worker.is_ready() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!(!host.worker.is_ready());
     let version = note(&mut pen, "a");
     let id = id_of(&version);
     host.front.push(1, &version).await;
-    while host.metrics.commits_failed.get() == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!(host.metrics.commits_failed.get() > 0);
     let held = host.store.versions(&space.id(), &[id], 1).await.unwrap();
     assert!(held.is_empty(), "stored under a lease that ran out");
     host.store
@@ -455,9 +446,7 @@ async fn versions_are_read_for_few_at_a_time_and_who_writes_does_not_wait_for_th
         let write = |out: &mut Vec<u8>| write_want(out, RequestId::from(1), &[id_of(&version)]);
         host.front.say_sync(connection, write).await;
     }
-    while reads.bulk_reads_waiting.load(Ordering::SeqCst) == 0 {
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+    eventually!(reads.bulk_reads_waiting.load(Ordering::SeqCst) > 0);
     let another = note(&mut pen, "b");
     host.front.push(1, &another).await;
     assert_eq!(host.front.next_stored(1).await, [id_of(&another)]);

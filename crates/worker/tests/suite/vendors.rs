@@ -17,6 +17,7 @@ use rand::{RngExt, SeedableRng};
 use store::{Holder, LostSpace, NewSpace, Shard, Store, TakeLease};
 use testkit::bad_vendor::{BadVendor, Told};
 use testkit::pen::{Draft, Pen, id_of, key, space};
+use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
 const SEEDS: std::ops::Range<u64> = 0..6;
@@ -80,9 +81,7 @@ async fn run(seed: u64) {
     vendor.behave();
     while !host.worker.flush().await {}
     let left = || host.store.spaces_to_delete(Shard(0), 1);
-    while !left().await.unwrap().is_empty() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!(left().await.unwrap().is_empty());
     let before = stored(&host, &kept, &versions).await;
     assert_eq!(before.versions.len(), versions.len());
     let (is_flushed, store, folder) = host.stop().await;
@@ -106,7 +105,7 @@ async fn run(seed: u64) {
     restore(&folder, &kept, &deleted, true).await;
     let mut host = start(folder, "new").await;
     host.front.join(1, kept.id(), key(1).did()).await;
-    assert_eq!(
+    eventually_eq!(
         stored(&host, &kept, &versions).await.versions,
         before.versions
     );

@@ -12,6 +12,7 @@ use store::{LostSpace, NewSpace, Shard, Store};
 use worker::WorkerConfig;
 
 use crate::support::{Running, files, objects, open, take_lease};
+use testkit::eventually;
 use testkit::pen::{Draft, Pen, id_of, key, space};
 
 /// Every version has a segment of its own, so that they come back in any order.
@@ -138,9 +139,7 @@ pub(crate) async fn make_known(folder: &tempfile::TempDir, lost: &Lost) {
 /// Waits until nothing is left to read back.
 pub(crate) async fn until_all_is_back(host: &Running) {
     let left = || host.store.spaces_to_restore(Shard(0), 1);
-    while !left().await.unwrap().is_empty() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!(left().await.unwrap().is_empty());
 }
 
 pub(crate) async fn holds_all(host: &Running, lost: &Lost) {

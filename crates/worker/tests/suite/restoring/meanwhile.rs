@@ -17,11 +17,12 @@ use super::lost::{
 };
 use crate::support::{Running, objects};
 use testkit::bad_vendor::BadVendor;
+use testkit::eventually;
 use testkit::pen::{Draft, Pen, id_of, key, space};
 
 #[tokio::test]
 async fn whoever_comes_before_a_short_space_is_back_waits_for_it() {
-    let (folder, lost) = lose_a_database().await;
+    let (folder, lost) = super::lost::lose_a_database_of(1, 3).await;
     let mut host = start_anew(folder, &lost, config()).await;
     host.front.join(1, lost.space.id(), key(2).did()).await;
     holds_all(&host, &lost).await;
@@ -173,7 +174,5 @@ async fn nothing_is_deleted_while_a_space_is_not_back() {
         .restores_nothing
         .store(false, Ordering::SeqCst);
     host.front.join(2, lost.space.id(), key(2).did()).await;
-    while host.metrics.deleted.get() == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!(host.metrics.deleted.get() > 0);
 }

@@ -19,6 +19,7 @@ use lost::{
 use minca_record::files::ChunkList;
 use store::{Holder, Shard, Store};
 use testkit::bad_vendor::BadVendor;
+use testkit::eventually;
 use testkit::pen::{Pen, id_of, key, space};
 use tokio::runtime::Runtime;
 use worker::WorkerConfig;
@@ -38,17 +39,11 @@ async fn a_body_dropped_before_the_database_was_lost_leaves_the_bucket_after_it(
     )
     .await;
     until_all_is_back(&host).await;
-    while bucket_text(&host.folder).contains("to be superseded") {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    while host.metrics.compactions.with_label_values(&["done"]).get() == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!(!bucket_text(&host.folder).contains("to be superseded"));
+    eventually!(host.metrics.compactions.with_label_values(&["done"]).get() > 0);
     holds_all(&host, &lost).await;
-    assert!(
-        segments(&host.folder).len() < 5,
-        "and small segments are put together"
-    );
+    // Small segments are merged.
+    eventually!(segments(&host.folder).len() < 5);
 }
 
 #[tokio::test]
@@ -71,9 +66,7 @@ async fn what_waits_for_a_damaged_segment_stays_in_the_bucket_until_that_is_whol
     };
     let host = start_anew(folder, &lost, config()).await;
     until_all_is_back(&host).await;
-    while host.metrics.compactions.with_label_values(&["done"]).get() == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!(host.metrics.compactions.with_label_values(&["done"]).get() > 0);
     let (_, store, folder) = host.stop().await;
     store.close().await;
     drop(store);
@@ -164,9 +157,7 @@ async fn what_was_rewritten_since_the_listing_is_found_by_the_next() {
         ..config()
     };
     let host = Running::start_again(folder, compacts, "db").await;
-    while host.metrics.compactions.with_label_values(&["done"]).get() == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!(host.metrics.compactions.with_label_values(&["done"]).get() > 0);
     let (_, store, folder) = host.stop().await;
     store.close().await;
     drop(store);

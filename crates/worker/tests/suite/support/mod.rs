@@ -27,6 +27,7 @@ use tokio::time::timeout;
 use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
 
 use store::{Faulty, FaultyStore};
+use testkit::eventually_eq;
 use testkit::pen::key;
 
 /// A test that waits longer than this hangs.
@@ -144,13 +145,7 @@ impl Running {
     /// Waits until so many spaces are open.
     pub async fn open_spaces(&self, count: i64) {
         let open = self.metrics.spaces.with_label_values(&["open"]);
-        timeout(HANGS, async {
-            while open.get() != count {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        })
-        .await
-        .expect("spaces open or close");
+        eventually_eq!(open.get(), count);
     }
 
     /// How often a limit of sync took effect.
@@ -199,7 +194,8 @@ pub async fn open(folder: &tempfile::TempDir, database: &str) -> SqliteStore {
 
 pub fn files(folder: PathBuf) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).unwrap() {
+    // A background task may have removed the folder.
+    for entry in std::fs::read_dir(folder).into_iter().flatten() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             found.extend(files(path));

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use store::{Answer, Around, Step, Store, StoreAround, StoreError};
+use testkit::eventually;
 use tokio::sync::{Notify, Semaphore};
 
 /// See the module's documentation.
@@ -93,9 +93,7 @@ impl Faulty {
 
     /// Waits until so many commits are held up.
     pub async fn until_commits_wait(&self, count: usize) {
-        while self.commits_waiting.load(Ordering::SeqCst) < count {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        eventually!(self.commits_waiting.load(Ordering::SeqCst) >= count);
     }
 }
 
