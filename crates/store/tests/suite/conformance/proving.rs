@@ -106,7 +106,7 @@ pub(crate) async fn the_space_proven_longest_ago_is_to_be_proven_first(store: &d
     let all: Vec<_> = numbers.iter().map(|number| space(*number)).collect();
     assert_eq!(order().await, all);
     // The clock of one kind of store counts seconds: the space comes last once one is over.
-    while order().await[0] == all[0] {
+    while order().await[2] != all[0] {
         store.mark_proven(&lease, &all[0], true).await.unwrap();
     }
     assert_eq!(order().await, [all[1], all[2], all[0]]);
