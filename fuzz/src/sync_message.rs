@@ -109,7 +109,10 @@ fn bounds(message: &Message) {
 /// Leaves out of a message what only others write; `false` where nothing is left.
 fn forget_what_is_not_written(message: &mut Message) -> bool {
     match message {
-        Message::Hello(Hello { sums, .. }) => sums.retain(|_, sum| sum.is_some()),
+        Message::Hello(Hello { sums, depth, .. }) => {
+            sums.retain(|_, sum| sum.is_some());
+            *depth = Default::default();
+        }
         Message::Reconcile(reconcile) => {
             return reconcile.collection.is_some() && reconcile.message.is_some();
         }
@@ -129,7 +132,7 @@ fn write(message: &Message, out: &mut Vec<u8>) {
         Message::Reconcile(reconcile) => {
             let collection = reconcile.collection.as_deref().unwrap_or_default();
             let message = reconcile.message.as_deref().unwrap_or_default();
-            write_reconcile(out, reconcile.id, collection, message);
+            write_reconcile(out, reconcile.id, collection, reconcile.depth, message);
         }
         Message::Reconciled(reconciled) => match &reconciled.says {
             Says::NotHeld => write_not_held(out, reconciled.id),

@@ -71,6 +71,8 @@ CREATE TABLE collections (
     items      bigint  NOT NULL,
     collection integer NOT NULL,
     sum        bytea   NOT NULL CHECK (octet_length(sum) = 32),
+    -- Count (8 bytes, big-endian) and sum of the ids in the shallow set.
+    shallow    bytea   NOT NULL CHECK (octet_length(shallow) = 40),
     -- With NUL and backslash escaped as in a bytea literal: text cannot hold NUL.
     name       text COLLATE "C" NOT NULL,
     PRIMARY KEY (space, collection)
@@ -87,6 +89,8 @@ CREATE TABLE runs (
     -- Timestamp (8 bytes, big-endian) and id of the least item: sorts as items do.
     first      bytea   NOT NULL CHECK (octet_length(first) = 40),
     sum        bytea   NOT NULL CHECK (octet_length(sum) = 32),
+    -- Count (8 bytes, big-endian) and sum of the ids in the shallow set.
+    shallow    bytea   NOT NULL CHECK (octet_length(shallow) = 40),
     PRIMARY KEY (space, collection, first)
 ) WITH (fillfactor = 70);
 
@@ -124,6 +128,8 @@ CREATE TABLE versions (
     note       integer,
     retain     boolean NOT NULL,
     deleted    boolean NOT NULL,
+    -- In the shallow set even without a body (05 §5.1).
+    always_shallow boolean NOT NULL,
     id         bytea   NOT NULL CHECK (octet_length(id) = 32),
     genesis    bytea   CHECK (octet_length(genesis) = 32),
     key        text COLLATE "C" NOT NULL,

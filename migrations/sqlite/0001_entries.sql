@@ -48,6 +48,8 @@ CREATE TABLE collections (
     name       TEXT    NOT NULL,
     items      INTEGER NOT NULL,
     sum        BLOB    NOT NULL CHECK (length(sum) = 32),
+    -- Count (8 bytes, big-endian) and sum of the ids in the shallow set.
+    shallow    BLOB    NOT NULL CHECK (length(shallow) = 40),
     PRIMARY KEY (space, collection),
     UNIQUE (space, name)
 ) STRICT, WITHOUT ROWID;
@@ -60,6 +62,8 @@ CREATE TABLE runs (
     first      BLOB    NOT NULL CHECK (length(first) = 40),
     items      INTEGER NOT NULL,
     sum        BLOB    NOT NULL CHECK (length(sum) = 32),
+    -- Count (8 bytes, big-endian) and sum of the ids in the shallow set.
+    shallow    BLOB    NOT NULL CHECK (length(shallow) = 40),
     PRIMARY KEY (space, collection, first),
     FOREIGN KEY (space, collection) REFERENCES collections
 ) STRICT, WITHOUT ROWID;
@@ -100,6 +104,8 @@ CREATE TABLE versions (
     account    INTEGER NOT NULL,
     retain     INTEGER NOT NULL CHECK (retain IN (0, 1)),
     deleted    INTEGER NOT NULL CHECK (deleted IN (0, 1)),
+    -- In the shallow set even without a body (05 §5.1).
+    always_shallow INTEGER NOT NULL CHECK (always_shallow IN (0, 1)),
     note       INTEGER,
     envelope   BLOB    NOT NULL,
     -- NULL in a stub, and in most deletes.

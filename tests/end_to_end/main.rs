@@ -28,6 +28,7 @@ mod restoring;
 mod room;
 mod segments;
 mod served;
+mod shallow;
 mod stores;
 mod subscriptions;
 mod verifying;

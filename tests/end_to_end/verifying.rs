@@ -299,7 +299,7 @@ async fn what_is_damaged_in_the_database_is_found_and_comes_back_from_the_bucket
     let stopped = fill(Visibility::Private, 40).await;
     let damaged = ("damaged", "bucket");
     let sum = ("sum", "bucket");
-    let cases: [(String, &[(&str, &str)]); 10] = [
+    let cases: [(String, &[(&str, &str)]); 12] = [
         (
             format!(
                 "UPDATE versions SET {} WHERE no = {A_NOTE}",
@@ -334,6 +334,11 @@ async fn what_is_damaged_in_the_database_is_found_and_comes_back_from_the_bucket
             "UPDATE collections SET items = items + 1".to_owned(),
             &[sum],
         ),
+        (
+            "UPDATE collections SET shallow = zeroblob(40)".to_owned(),
+            &[sum],
+        ),
+        ("UPDATE runs SET shallow = zeroblob(40)".to_owned(), &[sum]),
         ("UPDATE runs SET sum = zeroblob(32)".to_owned(), &[sum]),
         (
             "UPDATE spaces SET bytes = bytes + 1".to_owned(),

@@ -11,6 +11,7 @@ use minca_sync::negentropy::{FrameLimit, Responder, ResponderStep};
 
 use crate::Engine;
 use crate::event::{Count, JobId, Millis, PeerId, StoreFailure};
+use crate::item_sets::SetKey;
 use crate::reads::ReadFor;
 use crate::rows::StoredVersion;
 
@@ -21,7 +22,7 @@ const NO_ITEMS: [u8; 5] = [0x61, 0, 0, 2, 0];
 #[derive(Debug)]
 pub(crate) struct Answering {
     id: RequestId,
-    collection: String,
+    key: SetKey,
     responder: Responder,
     /// Length of what the peer said.
     bytes: usize,
@@ -30,7 +31,7 @@ pub(crate) struct Answering {
 impl Answering {
     /// What it takes in memory, about.
     pub(crate) fn memory(&self) -> usize {
-        self.collection.len() + self.responder.bytes()
+        self.key.0.len() + self.responder.bytes()
     }
 }
 
@@ -67,7 +68,7 @@ impl Engine {
         }
         let answering = Answering {
             id: reconcile.id,
-            collection,
+            key: (collection, reconcile.depth),
             responder,
             bytes,
         };
@@ -78,17 +79,15 @@ impl Engine {
     /// Goes on with the answer to a peer that waited for items of a collection.
     pub(crate) fn go_on_answering(&mut self, id: PeerId, collection: &str, now: Millis) {
         let waiting = self.peers.get_mut(&id).map(|peer| &mut peer.reconciling);
-        let answering =
-            waiting.and_then(|waiting| waiting.take_if(|it| it.collection == collection));
+        let answering = waiting.and_then(|waiting| waiting.take_if(|it| it.key.0 == collection));
         if let Some(answering) = answering {
             self.step_answer(id, answering, now);
         }
     }
 
     fn step_answer(&mut self, id: PeerId, mut answering: Box<Answering>, now: Millis) {
-        let name = &answering.collection;
-        let is_held = self.collections.sum(name).is_some();
-        let items = self.item_sets.get(name, is_held, now);
+        let key = &answering.key;
+        let items = self.item_sets.get(key, &self.collections, now);
         let needs = match items.map(|items| answering.responder.step(items)) {
             Some(ResponderStep::Done(message)) => {
                 self.compared(id, answering.bytes + message.len());
@@ -100,7 +99,7 @@ impl Engine {
             None => Vec::new(),
         };
         self.item_sets
-            .wait(name, id, &needs, self.config.runs_per_read);
+            .wait(key, id, &needs, self.config.runs_per_read);
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.reconciling = Some(answering);
         }

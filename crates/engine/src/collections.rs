@@ -2,20 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use minca_sync::item::Item;
 use minca_sync::message::{Holds, MAX_HELLO_COLLECTIONS, is_system};
+use minca_sync::run::Run;
+use minca_sync::shallow::{Depth, Sums};
 use minca_sync::sum::Sum;
 
 /// The sum of every collection with at least one committed version.
 #[derive(Debug, Default)]
 pub(crate) struct Collections {
-    sums: BTreeMap<String, Sum>,
+    sums: BTreeMap<String, Sums>,
     /// Bytes of their names.
     name_bytes: usize,
 }
 
 impl Collections {
-    pub(crate) fn new(sums: Vec<(String, Sum)>) -> Collections {
+    pub(crate) fn new(sums: Vec<(String, Sums)>) -> Collections {
         Collections {
             name_bytes: sums.iter().map(|(name, _)| name.len()).sum(),
             sums: sums.into_iter().collect(),
@@ -38,19 +39,24 @@ impl Collections {
     }
 
     /// A collection's sum; `None` while nothing of it is held.
-    pub(crate) fn sum(&self, name: &str) -> Option<&Sum> {
-        self.sums.get(name)
+    pub(crate) fn sum(&self, name: &str, depth: Depth) -> Option<Sum> {
+        self.sums.get(name).map(|sums| sums.at(depth))
     }
 
     /// The fingerprints of the collections that hold anything (05 §4 `hello`), but for those
     /// that peers aren't told of. Where they are more than a hello may name, `sys.*` first and of
     /// the others those from `from` on, in a circle: all of them are named in turn.
-    pub(crate) fn fingerprints(&self, holds: &Holds, from: usize) -> Vec<(&str, [u8; 16])> {
+    pub(crate) fn fingerprints(
+        &self,
+        holds: &Holds,
+        depth: Depth,
+        from: usize,
+    ) -> Vec<(&str, [u8; 16])> {
         let all = self
             .sums
             .iter()
             .filter(|(name, _)| holds.includes(name))
-            .map(|(name, sum)| (name.as_str(), sum.fingerprint()));
+            .map(|(name, sum)| (name.as_str(), sum.at(depth).fingerprint()));
         if self.sums.len() <= MAX_HELLO_COLLECTIONS {
             return all.collect();
         }
@@ -63,18 +69,26 @@ impl Collections {
     }
 
     /// A collection's fingerprint; `None` while nothing of it is held.
-    pub(crate) fn fingerprint(&self, name: &str) -> Option<[u8; 16]> {
-        self.sum(name).map(Sum::fingerprint)
+    pub(crate) fn fingerprint(&self, name: &str, depth: Depth) -> Option<[u8; 16]> {
+        self.sum(name, depth).map(|sum| sum.fingerprint())
     }
 
-    /// Items of versions that were committed.
-    pub(crate) fn landed(&mut self, name: &str, items: &[Item]) {
-        let sum = self.sums.entry(name.to_owned()).or_insert_with(|| {
-            self.name_bytes += name.len();
-            Sum::default()
-        });
-        for item in items {
-            sum.add(&item.id);
+    /// Applies a committed change to a collection's sums.
+    pub(crate) fn apply(&mut self, name: &str, change: &Sums) {
+        if let Some(sums) = self.sums.get_mut(name) {
+            return sums.merge(change);
+        }
+        self.name_bytes += name.len();
+        self.sums.insert(name.to_owned(), *change);
+    }
+
+    /// Replaces a collection's shallow sum with the stored one. They differ if a commit that was
+    /// reported as failed dropped or filled bodies after all.
+    pub(crate) fn reset_shallow_sum(&mut self, name: &str, runs: &[Run]) {
+        if let Some(sums) = self.sums.get_mut(name) {
+            let mut shallow = Sum::EMPTY;
+            runs.iter().for_each(|run| shallow.merge(&run.sum));
+            *sums = Sums::new(sums.at(Depth::Full), shallow);
         }
     }
 }

@@ -8,7 +8,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::{Message, RequestId};
-use minca_sync::sum::Sum;
+use minca_sync::shallow::Sums;
 
 use crate::allowance::{Allowances, Payer};
 use crate::backoff::Backoff;
@@ -17,7 +17,7 @@ use crate::config::EngineConfig;
 use crate::event::{Count, Effect, Event, JobId, Millis, PeerId, PeerMessage};
 use crate::files::{Fetching, Withheld};
 use crate::intake::{Intake, TakeId};
-use crate::item_sets::ItemSets;
+use crate::item_sets::{ItemSets, SetKey};
 use crate::judging::{Judging, ToJudge};
 use crate::loading::Turn;
 use crate::party::PeerTurns;
@@ -66,7 +66,7 @@ pub struct Engine {
     /// What a read under way is for.
     pub(crate) reads: HashMap<JobId, ReadFor>,
     /// Peers who waited for items of a collection that came.
-    pub(crate) came: VecDeque<(PeerId, String)>,
+    pub(crate) came: VecDeque<(PeerId, SetKey)>,
     /// Reads that failed, to be made again.
     pub(crate) failed_reads: Vec<ReadFor>,
     /// How many versions go in one group; fewer after one did not fit.
@@ -121,7 +121,7 @@ impl Engine {
     /// in of it.
     pub fn new(
         node: Did,
-        sums: Vec<(String, Sum)>,
+        sums: Vec<(String, Sums)>,
         judge: Judge,
         read_key: Option<Did>,
         terms: Terms,

@@ -10,6 +10,7 @@ use minca_record::version::Refusal;
 use minca_sync::item::Item;
 use minca_sync::message::Message;
 use minca_sync::run::{Run, Span};
+use minca_sync::shallow::Depth;
 
 use crate::files::{FileEffect, FileEvent};
 use crate::party::Party;
@@ -171,11 +172,13 @@ pub enum Effect {
     ReadRuns {
         job: JobId,
         collections: Vec<String>,
+        depth: Depth,
     },
     /// Read the items of a collection that are in these spans.
     ReadItems {
         job: JobId,
         collection: String,
+        depth: Depth,
         spans: Vec<Span>,
     },
     /// Read versions for a peer, in the order asked, up to `max_bytes` (at least one that is held); in

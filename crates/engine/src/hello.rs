@@ -115,6 +115,7 @@ impl Engine {
             return;
         };
         peer.holds = Some(hello.holds.clone());
+        peer.depth = hello.depth;
         // The hello that this one replaces may still need its answer.
         hello.reply &= peer.late_hello.take().is_none_or(|late| late.reply);
         if initiates || !hello.reply {
@@ -170,7 +171,8 @@ impl Engine {
         let here = self.taking.holds();
         let holds = |name: &str| hello.holds.includes(name) && here.includes(name);
         let theirs = hello.sums.iter().filter(|(name, sum)| {
-            holds(name) && (sum.is_none() || self.collections.fingerprint(name) != **sum)
+            holds(name)
+                && (sum.is_none() || self.collections.fingerprint(name, hello.depth) != **sum)
         });
         let unnamed = self
             .collections
@@ -203,10 +205,11 @@ impl Engine {
         // A peer that initiates learns of collections only from hellos, so it gets all pages at first.
         let is_first = !std::mem::replace(&mut peer.hellos.has_greeted, true);
         let pages = if is_first && !initiates { MAX_PAGES } else { 1 };
+        let depth = peer.depth;
         let mut named = 0;
         for _ in 0..pages {
             let holds = self.taking.holds();
-            let sums = self.collections.fingerprints(holds, self.hello_from);
+            let sums = self.collections.fingerprints(holds, depth, self.hello_from);
             let system = sums.iter().filter(|(name, _)| is_system(name)).count();
             let rotating = sums.len() - system;
             let hello = self.enveloped(|out| write_hello(out, holds, sums, reply));

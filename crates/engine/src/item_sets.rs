@@ -1,5 +1,8 @@
 //! The items of collections that are being reconciled, as far as somebody needs them,
 //! and who waits for which.
+//!
+//! A full set only grows, and commits are applied to it. A shallow set also shrinks, so it is a
+//! snapshot instead: once its sum is out of date, its runs are read again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -7,18 +10,22 @@ use std::ops::Range;
 use minca_sync::item::Item;
 use minca_sync::negentropy::ItemRuns;
 use minca_sync::run::{Run, Span};
-use minca_sync::sum::Sum;
+use minca_sync::shallow::Depth;
 
+use crate::collections::Collections;
 use crate::event::{JobId, Millis, PeerId};
+
+/// A collection's name and one of its two item sets.
+pub(crate) type SetKey = (String, Depth);
 
 /// The collections somebody came to lately. All sessions share them.
 #[derive(Debug, Default)]
 pub(crate) struct ItemSets {
-    by_name: BTreeMap<String, OpenSet>,
+    sets: BTreeMap<SetKey, OpenSet>,
     /// Those whose runs are to be read, in turn.
-    to_open: VecDeque<String>,
+    to_open: VecDeque<SetKey>,
     /// Those of which items are to be read.
-    to_load: BTreeSet<String>,
+    to_load: BTreeSet<SetKey>,
     /// Counts the uses of a set: what was used lately stays in memory longest.
     turn: u64,
     used: Millis,
@@ -43,17 +50,22 @@ struct OpenSet {
 
 impl ItemSets {
     /// The items of a collection; `None` while its runs are still to be read.
-    pub(crate) fn get(&mut self, name: &str, is_held: bool, now: Millis) -> Option<&ItemRuns> {
-        if !is_held {
+    pub(crate) fn get(
+        &mut self,
+        key: &SetKey,
+        collections: &Collections,
+        now: Millis,
+    ) -> Option<&ItemRuns> {
+        if collections.sum(&key.0, key.1).is_none() {
             return Some(&self.none);
         }
         self.used = now;
         self.turn += 1;
-        if !self.by_name.contains_key(name) {
-            self.by_name.insert(name.to_owned(), OpenSet::default());
-            self.to_open.push_back(name.to_owned());
+        if !self.sets.contains_key(key) {
+            self.sets.insert(key.clone(), OpenSet::default());
+            self.to_open.push_back(key.clone());
         }
-        let runs = self.by_name.get_mut(name)?.runs.as_mut()?;
+        let runs = self.sets.get_mut(key)?.runs.as_mut()?;
         runs.set_now(self.turn);
         Some(runs)
     }
@@ -61,8 +73,8 @@ impl ItemSets {
     /// Has a peer wait for items, given by their indices, until something of the
     /// collection is read. Then it is told to go on, and may have to wait again: of what
     /// many need at once no more than about `most` runs are read in one go.
-    pub(crate) fn wait(&mut self, name: &str, peer: PeerId, needs: &[Range<usize>], most: usize) {
-        let Some(set) = self.by_name.get_mut(name) else {
+    pub(crate) fn wait(&mut self, key: &SetKey, peer: PeerId, needs: &[Range<usize>], most: usize) {
+        let Some(set) = self.sets.get_mut(key) else {
             return;
         };
         if !set.waiting.contains(&peer) {
@@ -76,7 +88,7 @@ impl ItemSets {
         }
         set.needed_since.get_or_insert(self.turn);
         set.asked.extend(runs.ask(needs));
-        self.to_load.insert(name.to_owned());
+        self.to_load.insert(key.clone());
     }
 
     /// Whether runs are to be read.
@@ -84,34 +96,35 @@ impl ItemSets {
         !self.to_open.is_empty()
     }
 
-    /// The next collections whose runs are to be read.
-    pub(crate) fn next_to_open(&mut self, most: usize) -> Vec<String> {
-        let count = self.to_open.len().min(most);
-        self.to_open.drain(..count).collect()
+    /// The next collections whose runs are to be read, all at one depth.
+    pub(crate) fn next_to_open(&mut self, most: usize) -> Option<(Vec<String>, Depth)> {
+        let (_, depth) = *self.to_open.front()?;
+        let keys = std::iter::from_fn(|| self.to_open.pop_front_if(|key| key.1 == depth));
+        Some((keys.take(most).map(|(name, _)| name).collect(), depth))
     }
 
     /// The runs of a collection could not be read.
-    pub(crate) fn not_opened(&mut self, name: String) {
-        self.to_open.push_back(name);
+    pub(crate) fn not_opened(&mut self, key: SetKey) {
+        self.to_open.push_back(key);
     }
 
     /// The runs of a collection were read. Gives who waited for them.
-    pub(crate) fn opened(&mut self, name: &str, runs: Vec<Run>) -> Vec<PeerId> {
-        let Some(set) = self.by_name.get_mut(name) else {
+    pub(crate) fn opened(&mut self, key: &SetKey, runs: Vec<Run>) -> Vec<PeerId> {
+        let Some(set) = self.sets.get_mut(key) else {
             return Vec::new();
         };
-        set.runs = Some(ItemRuns::from_runs(runs));
+        set.runs = Some(ItemRuns::from_runs(runs).in_epoch(self.turn));
         set.waiting.drain(..).collect()
     }
 
     /// A collection of which items are to be read.
-    pub(crate) fn next_to_load(&mut self) -> Option<String> {
+    pub(crate) fn next_to_load(&mut self) -> Option<SetKey> {
         self.to_load.pop_first()
     }
 
     /// What is to be read of it, by the read `job`.
-    pub(crate) fn load(&mut self, name: &str, job: JobId) -> Vec<Span> {
-        let Some(set) = self.by_name.get_mut(name) else {
+    pub(crate) fn load(&mut self, key: &SetKey, job: JobId) -> Vec<Span> {
+        let Some(set) = self.sets.get_mut(key) else {
             return Vec::new();
         };
         set.reading = Some(job);
@@ -119,10 +132,10 @@ impl ItemSets {
     }
 
     /// That read failed: it is made again.
-    pub(crate) fn not_loaded(&mut self, name: String, job: JobId) {
-        let set = self.by_name.get_mut(&name);
+    pub(crate) fn not_loaded(&mut self, key: SetKey, job: JobId) {
+        let set = self.sets.get_mut(&key);
         if set.is_some_and(|set| set.reading.take_if(|reading| *reading == job).is_some()) {
-            self.to_load.insert(name);
+            self.to_load.insert(key);
         }
     }
 
@@ -130,12 +143,12 @@ impl ItemSets {
     /// who waited for them.
     pub(crate) fn loaded(
         &mut self,
-        name: &str,
+        key: &SetKey,
         job: JobId,
         items: Vec<Vec<Item>>,
         is_coming: impl Fn(&Item) -> bool,
     ) -> Vec<PeerId> {
-        let Some(set) = self.by_name.get_mut(name) else {
+        let Some(set) = self.sets.get_mut(key) else {
             return Vec::new();
         };
         let is_it = set.reading.take_if(|reading| *reading == job).is_some();
@@ -151,8 +164,8 @@ impl ItemSets {
     }
 
     /// Items of versions that were committed.
-    pub(crate) fn landed(&mut self, name: &str, items: &[Item]) {
-        let Some(set) = self.by_name.get_mut(name) else {
+    pub(crate) fn landed(&mut self, key: &SetKey, items: &[Item]) {
+        let Some(set) = self.sets.get_mut(key) else {
             return;
         };
         let Some(runs) = &mut set.runs else {
@@ -164,28 +177,34 @@ impl ItemSets {
     }
 
     /// Forgets a collection's runs, once nobody waits with them, where they had better be
-    /// read anew: they are outgrown, or don't come to the collection's `sum`, as may be
+    /// read anew: they are outgrown, or don't come to the collection's sum, as may be
     /// when a commit lands long after it seemed to fail.
-    pub(crate) fn check(&mut self, name: &str, sum: Option<&Sum>) {
-        let is_good = |runs: &ItemRuns| !runs.is_outgrown() && Some(&runs.total()) == sum;
-        let set = self.by_name.get(name);
+    pub(crate) fn check(&mut self, key: &SetKey, collections: &Collections) {
+        let sum = collections.sum(&key.0, key.1);
+        let is_good = |runs: &ItemRuns| !runs.is_outgrown() && Some(runs.total()) == sum;
+        let set = self.sets.get(key);
         let runs = set.filter(|set| set.waiting.is_empty());
         let runs = runs.and_then(|set| set.runs.as_ref());
         if runs.is_some_and(|runs| !is_good(runs)) {
-            self.by_name.remove(name);
-            self.to_load.remove(name);
+            self.sets.remove(key);
+            self.to_load.remove(key);
         }
+    }
+
+    /// Evicts the unused shallow sets, which a failed commit may have changed unnoticed.
+    pub(crate) fn evict_shallow(&mut self) {
+        self.evict(|(_, depth)| *depth == Depth::Shallow);
     }
 
     /// What all of it takes in memory, about.
     pub(crate) fn bytes(&self) -> usize {
-        let open = self.by_name.values().filter_map(|set| set.runs.as_ref());
+        let open = self.sets.values().filter_map(|set| set.runs.as_ref());
         open.map(ItemRuns::bytes).sum()
     }
 
     /// Of that, what nobody waits with.
     pub(crate) fn spare_bytes(&self) -> usize {
-        let unused = self.by_name.values().filter(|set| set.waiting.is_empty());
+        let unused = self.sets.values().filter(|set| set.waiting.is_empty());
         let open = unused.filter_map(|set| set.runs.as_ref());
         open.map(ItemRuns::bytes).sum()
     }
@@ -197,9 +216,9 @@ impl ItemSets {
         if bytes <= most {
             return;
         }
-        let needed = self.by_name.values().filter_map(|set| set.needed_since);
+        let needed = self.sets.values().filter_map(|set| set.needed_since);
         let needed = needed.min().unwrap_or(u64::MAX);
-        let open = self.by_name.values().filter_map(|set| set.runs.as_ref());
+        let open = self.sets.values().filter_map(|set| set.runs.as_ref());
         let mut uses: Vec<(u64, usize)> = open.flat_map(ItemRuns::uses).collect();
         uses.sort_unstable();
         let mut since = 0;
@@ -210,25 +229,26 @@ impl ItemSets {
             bytes = bytes.saturating_sub(freed);
             since = used + 1;
         }
-        for runs in self
-            .by_name
-            .values_mut()
-            .filter_map(|set| set.runs.as_mut())
-        {
+        for runs in self.sets.values_mut().filter_map(|set| set.runs.as_mut()) {
             runs.give_back(since);
         }
     }
 
     /// When all of it is given back, if nobody comes to any until then.
     pub(crate) fn idle_at(&self, after: Millis) -> Option<Millis> {
-        (!self.by_name.is_empty()).then(|| self.used.saturating_add(after))
+        (!self.sets.is_empty()).then(|| self.used.saturating_add(after))
     }
 
     /// Gives back everything nobody waits for.
     pub(crate) fn close(&mut self, now: Millis) {
         self.used = now;
-        self.by_name.retain(|_, set| !set.waiting.is_empty());
-        self.to_open.retain(|name| self.by_name.contains_key(name));
-        self.to_load.retain(|name| self.by_name.contains_key(name));
+        self.evict(|_| true);
+    }
+
+    fn evict(&mut self, matches: impl Fn(&SetKey) -> bool) {
+        self.sets
+            .retain(|key, set| !matches(key) || !set.waiting.is_empty());
+        self.to_open.retain(|key| self.sets.contains_key(key));
+        self.to_load.retain(|key| self.sets.contains_key(key));
     }
 }

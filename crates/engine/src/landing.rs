@@ -12,6 +12,7 @@ use minca_record::required::is_access_collection;
 use minca_record::version::join;
 use minca_sync::item::Item;
 use minca_sync::message::{write_push_update, write_stored};
+use minca_sync::shallow::{Depth, Sums};
 
 use crate::Engine;
 use crate::event::{Answer, Count, Effect, JobId, Millis, PeerId, StoreFailure};
@@ -100,6 +101,7 @@ impl Engine {
                 let landing = self.intake.landing.as_ref();
                 self.is_stored_read_key_unsure |=
                     landing.is_some_and(|landing| landing.batch.read_key.is_some());
+                self.item_sets.evict_shallow();
                 self.judge_again(now);
                 self.committing.failed(now);
             }
@@ -142,6 +144,30 @@ impl Engine {
         self.must_look_at_everyone();
     }
 
+    /// Applies a commit to the sums and item sets in memory.
+    fn update_sums(&mut self, landing: &Landing) {
+        let mut added: BTreeMap<&str, Vec<Item>> = BTreeMap::new();
+        for row in landing.rows() {
+            self.collections.apply(&row.collection, &row.sums());
+            added.entry(&row.collection).or_default().push(row.item());
+        }
+        for (id, has_body) in landing.batch.body_changes() {
+            // A batch's rows stay on the overlay until after this.
+            let held = self.intake.overlay.version(id);
+            if let Some(held) = held.filter(|held| !held.is_always_shallow()) {
+                let change = Sums::of_body_change(id.digest(), has_body);
+                self.collections.apply(&held.collection, &change);
+                added.entry(&held.collection).or_default();
+            }
+        }
+        for (collection, items) in added {
+            let [full, shallow] = Depth::ALL.map(|depth| (collection.to_owned(), depth));
+            self.item_sets.landed(&full, &items);
+            self.item_sets.check(&full, &self.collections);
+            self.item_sets.check(&shallow, &self.collections);
+        }
+    }
+
     /// Sums, acknowledges and passes on what landed, and tries again what waited for it.
     fn follow_up(&mut self, landing: Landing, now: Millis) {
         let mut senders: HashMap<ContentId, HashSet<PeerId>> = HashMap::new();
@@ -154,16 +180,7 @@ impl Engine {
         for candidate in &landing.stored {
             self.judge.committed(&candidate.vetted);
         }
-        let mut items: BTreeMap<&str, Vec<Item>> = BTreeMap::new();
-        for row in landing.rows() {
-            items.entry(&row.collection).or_default().push(row.item());
-        }
-        for (collection, items) in items {
-            self.collections.landed(collection, &items);
-            self.item_sets.landed(collection, &items);
-            self.item_sets
-                .check(collection, self.collections.sum(collection));
-        }
+        self.update_sums(&landing);
         self.taking.landed(&landing.batch, landing.rows());
         if let Some(read_key) = landing.batch.read_key {
             self.read_key = Some(read_key);

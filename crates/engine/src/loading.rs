@@ -11,10 +11,12 @@ use std::collections::HashSet;
 
 use minca_sync::item::Item;
 use minca_sync::run::Run;
+use minca_sync::shallow::Depth;
 
 use crate::Engine;
 use crate::event::{JobId, Millis, PeerId, StoreFailure};
 use crate::intake::Landing;
+use crate::item_sets::SetKey;
 use crate::reads::ReadFor;
 
 /// Collections whose runs are read at once, at most.
@@ -55,17 +57,16 @@ impl Engine {
         if !self.reading.is_over() {
             return;
         }
-        while let Some(collection) = self.item_sets.next_to_load() {
-            self.read(ReadFor::Items { collection });
+        while let Some(key) = self.item_sets.next_to_load() {
+            self.read(ReadFor::Items { key });
         }
         let is_quiet = self.intake.landing.is_none() && self.is_certain();
         if self.turn_of == Turn::ReadingRuns || !is_quiet {
             return;
         }
-        let collections = self.item_sets.next_to_open(OPENED_AT_ONCE);
-        if !collections.is_empty() {
+        if let Some((collections, depth)) = self.item_sets.next_to_open(OPENED_AT_ONCE) {
             self.turn_of = Turn::ReadingRuns;
-            self.read(ReadFor::Runs { collections });
+            self.read(ReadFor::Runs { collections, depth });
         }
     }
 
@@ -76,21 +77,24 @@ impl Engine {
         runs: Result<Vec<Vec<Run>>, StoreFailure>,
         now: Millis,
     ) {
-        let Some(ReadFor::Runs { collections }) = self.reads.remove(&job) else {
+        let Some(ReadFor::Runs { collections, depth }) = self.reads.remove(&job) else {
             return;
         };
         self.turn_of = Turn::Commit;
         let Some(runs) = self.worked(runs, now) else {
             for collection in collections {
-                self.item_sets.not_opened(collection);
+                self.item_sets.not_opened((collection, depth));
             }
             return;
         };
         for (collection, runs) in collections.into_iter().zip(runs) {
-            let count = runs.len();
-            let waiting = self.item_sets.opened(&collection, runs);
+            if depth == Depth::Shallow {
+                self.collections.reset_shallow_sum(&collection, &runs);
+            }
+            let (key, count) = ((collection, depth), runs.len());
+            let waiting = self.item_sets.opened(&key, runs);
             self.read_items(&waiting, count);
-            self.came_for(waiting, &collection);
+            self.came_for(waiting, &key);
         }
     }
 
@@ -101,30 +105,29 @@ impl Engine {
         items: Result<Vec<Vec<Item>>, StoreFailure>,
         now: Millis,
     ) {
-        let Some(ReadFor::Items { collection }) = self.reads.remove(&job) else {
+        let Some(ReadFor::Items { key }) = self.reads.remove(&job) else {
             return;
         };
         let Some(items) = self.worked(items, now) else {
-            self.item_sets.not_loaded(collection, job);
+            self.item_sets.not_loaded(key, job);
             return;
         };
         let landing = self.intake.landing.iter().flat_map(Landing::rows);
         let coming: HashSet<Item> = landing
             .chain(self.intake.doubtful())
-            .filter(|row| row.collection == collection)
+            .filter(|row| row.collection == key.0)
             .map(|row| row.item())
             .collect();
         let is_coming = |item: &Item| coming.contains(item);
         let count = items.iter().map(Vec::len).sum();
-        let waiting = self.item_sets.loaded(&collection, job, items, is_coming);
+        let waiting = self.item_sets.loaded(&key, job, items, is_coming);
         self.read_items(&waiting, count);
-        self.came_for(waiting, &collection);
+        self.came_for(waiting, &key);
     }
 
-    fn came_for(&mut self, waiting: Vec<PeerId>, collection: &str) {
+    fn came_for(&mut self, waiting: Vec<PeerId>, key: &SetKey) {
         let waiting = waiting.into_iter();
-        self.came
-            .extend(waiting.map(|peer| (peer, collection.to_owned())));
+        self.came.extend(waiting.map(|peer| (peer, key.clone())));
     }
 
     /// Says what there is to say to those who waited for items that came, a few at a time
@@ -134,13 +137,12 @@ impl Engine {
             return;
         }
         for _ in 0..STEPS_AT_ONCE {
-            let Some((peer, collection)) = self.came.pop_front() else {
+            let Some((peer, key)) = self.came.pop_front() else {
                 break;
             };
-            self.go_on_answering(peer, &collection, now);
-            self.go_on_asking(peer, &collection, now);
-            self.item_sets
-                .check(&collection, self.collections.sum(&collection));
+            self.go_on_answering(peer, &key.0, now);
+            self.go_on_asking(peer, &key.0, now);
+            self.item_sets.check(&key, &self.collections);
             if self.peers.contains_key(&peer) {
                 self.to_pump.insert(peer);
             }

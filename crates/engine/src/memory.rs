@@ -20,7 +20,7 @@ const SESSION: usize = 400;
 /// A collection's name noted of a peer, beside its bytes.
 const NAME: usize = 48;
 /// A collection with its sum, beside its name.
-const COLLECTION: usize = 160;
+const COLLECTION: usize = 240;
 /// A refusal remembered, in a list and a set.
 const REFUSAL: usize = 320;
 /// What a message takes once it is read, for each of its bytes: more than most do, since

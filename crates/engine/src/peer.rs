@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::message::{Hello, Holds, Message, RequestId};
+use minca_sync::shallow::Depth;
 
 use crate::answer::Answering;
 use crate::config::EngineConfig;
@@ -118,6 +119,8 @@ pub(crate) struct Peer {
     pub(crate) malformed: u32,
     /// What it holds, by its last hello; `None` before its first.
     pub(crate) holds: Option<Holds>,
+    /// The item sets that its last hello asked to compare (05 §5.1).
+    pub(crate) depth: Depth,
     /// Collections that differed at its last hello and whose sessions have not begun.
     pub(crate) to_begin: BTreeSet<String>,
     /// What the names take that its hello left here, in `holds`, `late_hello` and `to_begin`.
@@ -229,6 +232,7 @@ impl Peer {
             unsent: 0,
             malformed: 0,
             holds: None,
+            depth: Depth::Full,
             to_begin: BTreeSet::new(),
             name_bytes: 0,
             sessions: Vec::new(),

@@ -2,9 +2,11 @@
 
 use minca_record::content_id::ContentId;
 use minca_sync::message::Want;
+use minca_sync::shallow::Depth;
 
 use crate::Engine;
 use crate::event::{Effect, JobId, Millis, PeerId, StoreFailure};
+use crate::item_sets::SetKey;
 use crate::rows::{Found, Wanted};
 
 /// What a read is for.
@@ -17,9 +19,12 @@ pub(crate) enum ReadFor {
     /// Dependencies of waiting versions, which may have been stored before the space was opened.
     Dependencies { ids: Vec<ContentId> },
     /// The runs of collections.
-    Runs { collections: Vec<String> },
+    Runs {
+        collections: Vec<String>,
+        depth: Depth,
+    },
     /// Some of a collection's items.
-    Items { collection: String },
+    Items { key: SetKey },
     /// Versions a peer asked for.
     Want { peer: PeerId, want: Want },
     /// The records of versions a peer lacks.
@@ -128,14 +133,16 @@ impl Engine {
         };
         match read {
             ReadFor::Judging => None,
-            ReadFor::Runs { collections } => Some(Effect::ReadRuns {
+            ReadFor::Runs { collections, depth } => Some(Effect::ReadRuns {
                 job,
                 collections: collections.clone(),
+                depth: *depth,
             }),
-            ReadFor::Items { collection } => Some(Effect::ReadItems {
+            ReadFor::Items { key } => Some(Effect::ReadItems {
                 job,
-                collection: collection.clone(),
-                spans: self.item_sets.load(collection, job),
+                collection: key.0.clone(),
+                depth: key.1,
+                spans: self.item_sets.load(key, job),
             }),
             ReadFor::Want { peer, want } => {
                 Some(versions(*peer, &want.ids, self.config.answer_bytes))

@@ -11,7 +11,7 @@ use minca_record::did::Did;
 use minca_record::files::{CHUNK, NamedFile};
 use minca_record::placement::{Form, Placed};
 use minca_sync::item::Item;
-use minca_sync::sum::Sum;
+use minca_sync::shallow::{Sums, is_always_shallow};
 
 pub use crate::waiting::{WaitingRow, WaitingWrites};
 
@@ -54,6 +54,19 @@ impl VersionRow {
     pub fn stored_bytes(&self) -> u64 {
         let length = |piece: &Option<Vec<u8>>| piece.as_ref().map_or(0, Vec::len);
         (self.envelope.len() + length(&self.proof) + length(&self.body)) as u64
+    }
+
+    /// Whether it is in the shallow set even without a body (05 §5.1).
+    pub fn is_always_shallow(&self) -> bool {
+        is_always_shallow(&self.key, self.seq, self.retain, self.deleted)
+    }
+
+    /// Its contribution to its collection's sums.
+    pub fn sums(&self) -> Sums {
+        Sums::of_version(
+            self.id.digest(),
+            self.body.is_some() || self.is_always_shallow(),
+        )
     }
 
     /// The version's place in sync's order (05 §2).
@@ -105,6 +118,11 @@ pub struct HeldVersion {
 }
 
 impl HeldVersion {
+    /// Whether it is in the shallow set even without a body (05 §5.1).
+    pub fn is_always_shallow(&self) -> bool {
+        is_always_shallow(&self.key, self.seq, self.retain, self.deleted)
+    }
+
     /// What a later version is checked against (02 §4.7).
     pub fn chain_place(&self) -> minca_record::version::Held {
         minca_record::version::Held {
@@ -257,6 +275,12 @@ pub struct Batch {
 }
 
 impl Batch {
+    /// The stored versions that gain (`true`) or lose (`false`) their body.
+    pub fn body_changes(&self) -> impl Iterator<Item = (&ContentId, bool)> {
+        let filled = self.fill.iter().map(|(id, _)| (id, true));
+        filled.chain(self.drop_bodies.iter().map(|id| (id, false)))
+    }
+
     pub fn is_empty(&self) -> bool {
         self.keep.is_empty()
             && self.fill.is_empty()
@@ -299,7 +323,7 @@ pub struct OpenedSpace {
     /// Whether any file of the space is to be fetched.
     pub wants_files: bool,
     /// Count and sum of every collection with at least one version.
-    pub sums: Vec<(String, Sum)>,
+    pub sums: Vec<(String, Sums)>,
     /// The versions of the twelve access collections (02 §6.4), whole.
     pub access: Vec<StoredVersion>,
     /// The versions that wait for a dependency, in no particular order.

@@ -10,11 +10,13 @@ use minca_record::json::Text;
 use minca_record::required::is_access_collection;
 use minca_sync::message::{RequestId, is_system, write_reconcile};
 use minca_sync::negentropy::{Found, FrameLimit, Initiator, InitiatorStep, ItemRuns, initiate};
+use minca_sync::shallow::Depth;
 
 use crate::Engine;
 use crate::config::EngineConfig;
 use crate::event::{Count, Millis, PeerId};
 use crate::peer::Peer;
+use crate::rows::HeldVersion;
 use crate::waiting::WaitingSet;
 
 /// A round lists about 1,000 ids at most, so a large difference needs more rounds than the limit.
@@ -25,6 +27,7 @@ const IDS_PER_EXTRA_ROUND: usize = 256;
 pub(crate) struct Session {
     pub(crate) id: RequestId,
     pub(crate) collection: String,
+    depth: Depth,
     turn: Turn,
     /// Found so far, in the order the rounds gave them, each once.
     have: Vec<ContentId>,
@@ -190,10 +193,12 @@ impl Engine {
             .filter(|name| !sys_first || is_system(name))
             .filter(|name| !peer.wants.noted().includes(name) && !is_to_be_sent(name));
         let names: Vec<String> = names.take(places).cloned().collect();
+        let depth = peer.depth;
         for name in names {
             let session = Session {
                 id: self.next_request(),
                 collection: name.clone(),
+                depth,
                 turn: Turn::First,
                 have: Vec::new(),
                 need: Vec::new(),
@@ -266,8 +271,8 @@ impl Engine {
             return;
         };
         let most = self.config.ids_per_peer.saturating_sub(peer.ids_noted());
-        let is_held = self.collections.sum(&session.collection).is_some();
-        let items = self.item_sets.get(&session.collection, is_held, now);
+        let key = (session.collection.clone(), session.depth);
+        let items = self.item_sets.get(&key, &self.collections, now);
         let step = items.map_or(Step::Needs(Vec::new()), |items| {
             session.step(items, most, &self.waiting)
         });
@@ -279,14 +284,20 @@ impl Engine {
         match step {
             Step::Needs(ranges) => {
                 let most = self.config.runs_per_read;
-                self.item_sets.wait(&session.collection, id, &ranges, most);
+                self.item_sets.wait(&key, id, &ranges, most);
             }
             Step::Say(message) if rounds_left => {
                 session.rounds += 1;
                 session.turn = Turn::Theirs;
                 session.heard = now;
                 self.send(id, |out| {
-                    write_reconcile(out, session.id, &session.collection, &message)
+                    write_reconcile(
+                        out,
+                        session.id,
+                        &session.collection,
+                        session.depth,
+                        &message,
+                    )
                 });
             }
             Step::Over => return self.end_session(id, session, now),
@@ -325,10 +336,11 @@ impl Engine {
         if self.taking.may_discard(&session.collection) {
             need.retain(|id| !peer.unconfirmed.includes(id));
         }
+        let is_in_set = |held: &HeldVersion| held.whole || session.depth == Depth::Full;
         for needed in &need {
             // What waits here, or is about to land, isn't needed.
-            let is_here =
-                self.waiting.contains(needed) || self.intake.overlay.version(needed).is_some();
+            let is_here = self.waiting.contains(needed)
+                || self.intake.overlay.version(needed).is_some_and(is_in_set);
             if !is_here && !self.refusals.knows(peer.did, *needed) {
                 peer.wants.push(*needed, &session.collection);
             }

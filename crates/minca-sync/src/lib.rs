@@ -19,5 +19,6 @@ pub mod peer_state;
 pub mod relay;
 pub mod request;
 pub mod run;
+pub mod shallow;
 pub mod sum;
 pub mod who;

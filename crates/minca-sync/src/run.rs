@@ -12,7 +12,8 @@ pub const RUN_ITEMS: usize = 128;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run {
     /// Its least item when it was cut; items before the next run's `first` belong to
-    /// it. The first run of a collection also takes all that sorts before it.
+    /// it. The first run of a collection also takes all that sorts before it. In a
+    /// shallow set this is only a bound: the item itself may not be in the set.
     pub first: Item,
     /// Count and sum of its items.
     pub sum: Sum,

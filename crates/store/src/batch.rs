@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, HashSet};
 
 use engine::rows::Batch;
+use minca_record::content_id::ContentId;
 use minca_record::files::chunk_count;
 use minca_sync::item::Item;
+use minca_sync::shallow::Sums;
 
 use crate::BatchError;
+use crate::runs::ItemSums;
 
 pub(crate) const OTHER_SHARD: &str = "its space is not in the lease's shard";
 pub(crate) const HELD_ALREADY: &str = "a version to keep is held already";
@@ -93,11 +96,23 @@ fn refuse_malformed_files(batch: &Batch) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// The items of the versions to keep, by collection.
-pub(crate) fn items_by_collection(batch: &Batch) -> BTreeMap<&str, Vec<Item>> {
-    let mut items: BTreeMap<&str, Vec<Item>> = BTreeMap::new();
-    for row in &batch.keep {
-        items.entry(&row.collection).or_default().push(row.item());
+/// A batch's changes to the sums, by collection. `locate` gives the collection and item of a stored
+/// version, unless that version is always shallow.
+pub(crate) fn changes_by_collection<'a>(
+    batch: &'a Batch,
+    locate: impl Fn(&ContentId) -> Option<&'a (String, Item)>,
+) -> BTreeMap<&'a str, ItemSums> {
+    let kept = batch
+        .keep
+        .iter()
+        .map(|row| (&row.collection, row.item(), row.sums()));
+    let changed = batch.body_changes().filter_map(|(id, has_body)| {
+        let (collection, item) = locate(id)?;
+        Some((collection, *item, Sums::of_body_change(&item.id, has_body)))
+    });
+    let mut changes: BTreeMap<&str, ItemSums> = BTreeMap::new();
+    for (collection, item, change) in kept.chain(changed) {
+        changes.entry(collection).or_default().insert(item, change);
     }
-    items
+    changes
 }

@@ -9,6 +9,7 @@ use minca_record::did::Did;
 use minca_record::files::{FileId, NamedFile};
 use minca_sync::item::Item;
 use minca_sync::run::Span;
+use minca_sync::shallow::{Depth, Sums};
 use minca_sync::sum::Sum;
 
 use crate::failure::corrupt;
@@ -52,8 +53,25 @@ pub(crate) fn optional_id(bytes: Option<&[u8]>) -> Result<Option<ContentId>, Sto
 }
 
 /// A sum as it was written.
-pub(crate) fn sum(items: i64, value: &[u8]) -> Result<Sum, StoreError> {
+fn sum(items: i64, value: &[u8]) -> Result<Sum, StoreError> {
     Ok(Sum::from_parts(digest(value)?, count(items)?))
+}
+
+/// Decodes the `items`, `sum` and `shallow` columns of a collection or run.
+pub(crate) fn sums(items: i64, value: &[u8], shallow: &[u8]) -> Result<Sums, StoreError> {
+    let parts = shallow.split_first_chunk();
+    let (count, shallow) = parts.ok_or_else(|| corrupt("a shallow sum is too short"))?;
+    Ok(Sums::new(
+        sum(items, value)?,
+        sum(i64::from_be_bytes(*count), shallow)?,
+    ))
+}
+
+/// Encodes the `items`, `sum` and `shallow` columns of a collection or run.
+pub(crate) fn sum_columns(sums: &Sums) -> (i64, Vec<u8>, Vec<u8>) {
+    let [full, shallow] = Depth::ALL.map(|depth| sums.at(depth));
+    let shallow = [&shallow.count().to_be_bytes()[..], &shallow.value()].concat();
+    (to_integer(full.count()), full.value().to_vec(), shallow)
 }
 
 /// An item as two columns of the index have it.

@@ -44,6 +44,7 @@ use minca_record::did::Did;
 use minca_record::files::{FileId, NamedFile};
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
+use minca_sync::shallow::Depth;
 
 pub use around::{Answer, Around, Step, StepKind, StoreAround};
 pub use audit::{AUDIT_SECONDS, AuditEntry, AuditTrail, AuditedCall, CallEnd};
@@ -284,17 +285,20 @@ pub trait Store: Send + Sync + 'static {
     async fn open(&self, space: &ContentId) -> Result<Option<OpenedSpace>, StoreError>;
     /// What is held of what a batch names.
     async fn read(&self, space: &ContentId, wanted: &Wanted) -> Result<Found, StoreError>;
-    /// The runs of each of some collections, in order, all of one moment.
+    /// The runs of each of some collections, in order, all of one moment. Both depths have the same
+    /// boundaries, so a shallow run may be empty.
     async fn runs(
         &self,
         space: &ContentId,
         collections: &[String],
+        depth: Depth,
     ) -> Result<Vec<Vec<Run>>, StoreError>;
     /// The items of a collection that are in each of some spans, in sync's order.
     async fn items(
         &self,
         space: &ContentId,
         collection: &str,
+        depth: Depth,
         spans: &[Span],
     ) -> Result<Vec<Vec<Item>>, StoreError>;
     /// Versions by id, in the order asked, those held only; stops before `max_bytes`

@@ -1,14 +1,26 @@
 //! What becomes of runs that gain items. Reading and writing them is each store's.
 
+use std::collections::BTreeMap;
+
 use minca_sync::item::Item;
-use minca_sync::run::{self, RUN_ITEMS, Run, Span};
+use minca_sync::run::{self, RUN_ITEMS, Span};
+use minca_sync::shallow::{Depth, Sums};
 
 use crate::StoreError;
 use crate::failure::corrupt;
 
-/// A run that gains items.
+/// Items, each with its contribution to the sums or a change to that contribution.
+pub(crate) type ItemSums = BTreeMap<Item, Sums>;
+
+/// A row of `runs`. The full set determines the boundaries, and the shallow set shares them.
+pub(crate) struct StoredRun {
+    pub(crate) first: Item,
+    pub(crate) sums: Sums,
+}
+
+/// A run whose sums change.
 pub(crate) struct Touched {
-    pub(crate) run: Run,
+    pub(crate) run: StoredRun,
     /// It is the collection's first, and so takes all before it too.
     pub(crate) is_first: bool,
     /// Where the run after it begins.
@@ -18,7 +30,7 @@ pub(crate) struct Touched {
 /// Runs that gained items.
 pub(crate) struct Grown {
     /// To be written as they are now.
-    pub(crate) written: Vec<Run>,
+    pub(crate) written: Vec<StoredRun>,
     /// To be read and cut.
     pub(crate) long: Vec<LongRun>,
 }
@@ -65,7 +77,7 @@ pub(crate) fn among(mut around: Vec<Touched>, items: &[Item]) -> Option<Vec<Touc
 
 /// Adds `items`, in order, to the runs they belong to, in order; to no runs where these
 /// are the collection's first items.
-pub(crate) fn grow(mut touched: Vec<Touched>, items: &[Item]) -> Grown {
+pub(crate) fn grow(mut touched: Vec<Touched>, items: &ItemSums) -> Grown {
     if touched.is_empty() {
         return Grown {
             written: cut(items),
@@ -73,7 +85,7 @@ pub(crate) fn grow(mut touched: Vec<Touched>, items: &[Item]) -> Grown {
         };
     }
     let mut place = 0;
-    for item in items {
+    for (item, change) in items {
         // Items before all runs belong to the first.
         while touched
             .get(place + 1)
@@ -81,7 +93,7 @@ pub(crate) fn grow(mut touched: Vec<Touched>, items: &[Item]) -> Grown {
         {
             place += 1;
         }
-        touched[place].run.sum.add(&item.id);
+        touched[place].run.sums.merge(change);
     }
 
     let (mut written, mut long) = (Vec::new(), Vec::new());
@@ -91,7 +103,7 @@ pub(crate) fn grow(mut touched: Vec<Touched>, items: &[Item]) -> Grown {
         next,
     } in touched
     {
-        if run.sum.count() <= RUN_ITEMS as u64 {
+        if run.sums.at(Depth::Full).count() <= RUN_ITEMS as u64 {
             written.push(run);
             continue;
         }
@@ -106,13 +118,18 @@ pub(crate) fn grow(mut touched: Vec<Touched>, items: &[Item]) -> Grown {
     Grown { written, long }
 }
 
-/// Cuts items, which are in order, into runs.
-pub(crate) fn cut(items: &[Item]) -> Vec<Run> {
-    let runs = run::cut(items).filter_map(|piece| {
-        Some(Run {
-            first: *piece.first()?,
-            sum: piece.iter().map(|item| &item.id).collect(),
-        })
+/// Cuts items into runs.
+pub(crate) fn cut(items: &ItemSums) -> Vec<StoredRun> {
+    let keys: Vec<Item> = items.keys().copied().collect();
+    let mut values = items.values();
+    let runs = run::cut(&keys).filter_map(|piece| {
+        let mut sums = Sums::default();
+        values
+            .by_ref()
+            .take(piece.len())
+            .for_each(|it| sums.merge(it));
+        let first = *piece.first()?;
+        Some(StoredRun { first, sums })
     });
     runs.collect()
 }
@@ -159,9 +176,9 @@ mod tests {
         let places = before.into_iter().chain(behind..runs.len());
         let count = reach(items.len()) + usize::from(before.is_some());
         let touched = places.take(count).map(|place| Touched {
-            run: Run {
+            run: StoredRun {
                 first: item(runs[place]),
-                sum: Default::default(),
+                sums: Default::default(),
             },
             is_first: before == Some(0) && place == 0,
             next: None,

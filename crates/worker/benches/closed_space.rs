@@ -27,6 +27,7 @@ use minca_sync::message::{Hello, Holds, Message, Reconcile, Reconciled, RequestI
 use minca_sync::negentropy::{
     FrameLimit, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems, initiate,
 };
+use minca_sync::shallow::Depth;
 use store::{Holder, Lease, NewSpace, Shard, SpaceBatch, SqliteStore, Store, TakeLease};
 use testkit::pen::{key, space};
 
@@ -152,6 +153,7 @@ fn hello() -> Message {
         holds: Holds::All,
         sums: [(NAME.into(), Some([7; 16]))].into(),
         reply: false,
+        depth: Depth::Full,
     })
 }
 
@@ -286,8 +288,16 @@ impl Host {
             self.engine.handle(1_000, event, &mut effects);
             for effect in effects {
                 match effect {
-                    Effect::ReadRuns { job, collections } => {
-                        let runs = self.store.runs(&self.space, &collections).await.unwrap();
+                    Effect::ReadRuns {
+                        job,
+                        collections,
+                        depth,
+                    } => {
+                        let runs = self
+                            .store
+                            .runs(&self.space, &collections, depth)
+                            .await
+                            .unwrap();
                         self.runs_read += runs.iter().map(Vec::len).sum::<usize>();
                         events.push(Event::Runs {
                             job,
@@ -297,9 +307,13 @@ impl Host {
                     Effect::ReadItems {
                         job,
                         collection,
+                        depth,
                         spans,
                     } => {
-                        let items = self.store.items(&self.space, &collection, &spans).await;
+                        let items = self
+                            .store
+                            .items(&self.space, &collection, depth, &spans)
+                            .await;
                         let items = items.unwrap();
                         self.items_read += items.iter().map(Vec::len).sum::<usize>();
                         events.push(Event::Items {
@@ -342,6 +356,7 @@ impl Host {
                     id: RequestId::from(1),
                     collection: Some(NAME.into()),
                     message: Some(message),
+                    depth: Depth::Full,
                 }),
             )
             .await;

@@ -20,6 +20,7 @@ use minca_record::json::Object;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::{RequestId, write_versions, write_want};
 use minca_sync::run::Span;
+use minca_sync::shallow::Depth;
 use store::{SqliteStore, Store};
 use testkit::pen::{Draft, Pen, id_of, key, space};
 
@@ -81,7 +82,9 @@ async fn main() {
     let mut read = 0;
     let begun = Instant::now();
     for _ in 0..ROUNDS {
-        let items = store.items(&space.id(), "app.note", &[Span::ALL]).await;
+        let items = store
+            .items(&space.id(), "app.note", Depth::Full, &[Span::ALL])
+            .await;
         read += items.unwrap()[0].len();
     }
     let items_per_micro = read as f64 / (begun.elapsed().as_secs_f64() * 1e6);

@@ -15,7 +15,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{self, Value};
 use minca_sync::close::Close;
-use minca_sync::sum::Sum;
+use minca_sync::shallow::Sums;
 use prometheus::IntGauge;
 use store::Lease;
 use tokio::sync::mpsc;
@@ -181,7 +181,7 @@ pub(crate) struct Opened {
     /// nobody else has written since, unless it is lost.
     pub(crate) lease: Lease,
     /// Count and sum of every collection with at least one version.
-    pub(crate) sums: Vec<(String, Sum)>,
+    pub(crate) sums: Vec<(String, Sums)>,
     /// Who may write what, by the access versions stored.
     pub(crate) judge: Judge,
     /// The versions that wait for a dependency.

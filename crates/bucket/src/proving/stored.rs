@@ -8,6 +8,7 @@ use engine::rows::{Found, StoredVersion, Wanted};
 use minca_record::content_id::ContentId;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
+use minca_sync::shallow::{Depth, Sums};
 use minca_sync::sum::Sum;
 use store::{Store, StoreError};
 use tokio::task::JoinHandle;
@@ -60,13 +61,17 @@ impl<'a> Stored<'a> {
     }
 
     /// Goes through all collections, of which these are said to be the sums.
-    pub(super) async fn go_through(&mut self, sums: &[(String, Sum)]) -> Result<(), StoreError> {
-        for (collection, sum) in sums {
-            let names = std::slice::from_ref(collection);
-            let runs = self.store.runs(&self.space, names).await?;
-            let runs = runs.into_iter().next().unwrap_or_default();
-            let (is_right, all) = self.go_through_runs(collection, &runs).await?;
-            if !is_right || all != *sum {
+    pub(super) async fn go_through(&mut self, sums: &[(String, Sums)]) -> Result<(), StoreError> {
+        for (collection, sums) in sums {
+            let mut is_right = true;
+            for depth in Depth::ALL {
+                let names = std::slice::from_ref(collection);
+                let runs = self.store.runs(&self.space, names, depth).await?;
+                let runs = runs.into_iter().next().unwrap_or_default();
+                let (runs_match, all) = self.go_through_runs(collection, depth, &runs).await?;
+                is_right &= runs_match && all == sums.at(depth);
+            }
+            if !is_right {
                 self.wrong.push(What::Sum {
                     collection: collection.clone(),
                 });
@@ -82,20 +87,26 @@ impl<'a> Stored<'a> {
     async fn go_through_runs(
         &mut self,
         collection: &str,
+        depth: Depth,
         runs: &[Run],
     ) -> Result<(bool, Sum), StoreError> {
         let spans = spans_of(runs);
         let (mut is_right, mut all) = (!runs.is_empty(), Sum::EMPTY);
         for (place, spans) in spans.chunks(RUNS).enumerate() {
             let began = Instant::now();
-            let found = self.store.items(&self.space, collection, spans).await?;
+            let found = self
+                .store
+                .items(&self.space, collection, depth, spans)
+                .await?;
             for (items, run) in found.iter().zip(runs.iter().skip(place * RUNS)) {
                 let sum: Sum = items.iter().map(|item| &item.id).collect();
                 is_right &= sum == run.sum;
             }
             let items: Vec<Item> = found.into_iter().flatten().collect();
             all.merge(&items.iter().map(|item| &item.id).collect());
-            self.read(&items).await?;
+            if depth == Depth::Full {
+                self.read(&items).await?;
+            }
             self.pace.rest(began).await;
         }
         Ok((is_right, all))

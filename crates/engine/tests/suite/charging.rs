@@ -9,6 +9,7 @@ use minca_record::json::Object;
 use minca_record::record_key::owner_of;
 use minca_sync::message::{Asked, Message, Reconcile, RequestId, Want, WantFile};
 use minca_sync::negentropy::{SortedItems, initiate};
+use minca_sync::shallow::Depth;
 use testkit::pen::{Draft, Pen, id_of, key, note};
 
 /// Has a peer compare an empty collection, and whether that is answered.
@@ -18,6 +19,7 @@ fn compares(host: &mut Host, peer: u64) -> bool {
         id: RequestId::from(1),
         collection: Some("app.note".into()),
         message: Some(message),
+        depth: Depth::Full,
     };
     host.hear_sync(peer, Message::Reconcile(reconcile));
     while host.step() {}

@@ -6,6 +6,7 @@ use engine::{EngineConfig, Event, PeerId, PeerMessage};
 use minca_record::json::{Object, Value};
 use minca_sync::message::{Message, Reconcile, RequestId};
 use minca_sync::negentropy::{SortedItems, initiate};
+use minca_sync::shallow::Depth;
 use testkit::pen::{Draft, key, note};
 
 fn who(host: &mut Host, payload: Object) {
@@ -44,6 +45,7 @@ fn reconcile(host: &mut Host, id: u32) -> bool {
             id: RequestId::from(id),
             collection: Some("app.note".into()),
             message: Some(message),
+            depth: Depth::Full,
         }),
     );
     answers(host) > 0

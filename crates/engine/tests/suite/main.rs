@@ -26,6 +26,7 @@ mod meeting;
 mod memory;
 mod presence;
 mod reconciling;
+mod shallow;
 mod support;
 mod taking_in;
 mod terms;

@@ -5,6 +5,7 @@ use engine::{Count, EngineConfig, Event, PeerId, PeerMessage, StoreFailure};
 use minca_record::did::Did;
 use minca_record::json::Object;
 use minca_sync::message::{Hello, Holds, Message, Reconcile, RequestId, Says, Want};
+use minca_sync::shallow::Depth;
 use proptest::prelude::*;
 use testkit::pen::{Draft, Pen, id_of, key, space, stub_of};
 
@@ -125,6 +126,7 @@ fn a_reconcile_that_cannot_be_parsed_is_answered_empty_at_once() {
                 id,
                 collection: Some("app.note".into()),
                 message,
+                depth: Depth::Full,
             }),
         );
         let said = host.take_sent(1);
@@ -194,7 +196,15 @@ fn a_push_reaches_every_peer_that_holds_its_collection_and_no_other() {
         if let Some(holds) = holds {
             let sums = [].into();
             let reply = true;
-            host.hear_sync(peer, Message::Hello(Hello { holds, sums, reply }));
+            host.hear_sync(
+                peer,
+                Message::Hello(Hello {
+                    holds,
+                    sums,
+                    reply,
+                    depth: Depth::Full,
+                }),
+            );
         }
     }
     let mut reached = |version: Object| -> Vec<u64> {
@@ -305,6 +315,7 @@ fn a_session_that_hears_nothing_is_given_up_and_begun_again_at_the_next_hello() 
             holds: Holds::All,
             sums,
             reply: false,
+            depth: Depth::Full,
         })
     };
     let reconciles = |host: &mut Host| {
@@ -340,6 +351,7 @@ fn the_peer_whose_did_sorts_first_initiates_and_the_other_replies_once() {
             holds: Holds::All,
             sums: [("app.note".into(), None)].into(),
             reply,
+            depth: Depth::Full,
         })
     };
     host.hear_sync(1, hello(false));

@@ -12,6 +12,7 @@ use minca_record::json::Object;
 use minca_sync::item::Item;
 use minca_sync::message::{Hello, Holds, Message};
 use minca_sync::negentropy::SortedItems;
+use minca_sync::shallow::Depth;
 use testkit::pen::{Draft, Pen, id_of, key, space};
 
 /// Bytes of this process that are in memory.
@@ -187,6 +188,7 @@ fn what_a_space_says_it_takes_is_about_what_it_takes() {
                     holds: Holds::Only(names.clone()),
                     sums: sums.collect(),
                     reply: false,
+                    depth: Depth::Full,
                 };
                 host.hear_sync(2, Message::Hello(hello));
             }

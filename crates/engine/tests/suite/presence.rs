@@ -8,6 +8,7 @@ use minca_record::json::Object;
 use minca_record::signing::SigningKey;
 use minca_sync::envelope::write_who;
 use minca_sync::message::{Hello, Holds, Message, Want};
+use minca_sync::shallow::Depth;
 use testkit::pen::{Draft, Pen, id_of, key, note, private_space};
 
 const BOB: u64 = 2;
@@ -81,6 +82,7 @@ impl Club {
             holds: Holds::All,
             sums: Default::default(),
             reply: false,
+            depth: Depth::Full,
         };
         self.host.hear_sync(from, Message::Hello(hello));
         while self.host.step() {}

@@ -9,6 +9,7 @@ use minca_sync::negentropy::{
     FrameLimit, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems, initiate,
 };
 use minca_sync::run::Span;
+use minca_sync::shallow::Depth;
 use proptest::prelude::*;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -37,6 +38,7 @@ fn ask(host: &mut Host, peer: u64, message: Vec<u8>) {
         id: RequestId::from(7),
         collection: Some(COLLECTION.into()),
         message: Some(message),
+        depth: Depth::Full,
     };
     host.hear_sync(peer, Message::Reconcile(reconcile));
 }
@@ -56,7 +58,7 @@ fn answers(host: &mut Host, peer: u64) -> Vec<Vec<u8>> {
 
 /// What somebody says who has all that is stored in one sorted list.
 fn dumb_answer(host: &Host, message: Vec<u8>) -> Vec<u8> {
-    let stored = host.rows.items(COLLECTION, &Span::ALL);
+    let stored = host.rows.items(COLLECTION, Depth::Full, &Span::ALL);
     let stored: SortedItems = stored.into_iter().collect();
     let mut responder = Responder::new(message, FrameLimit::SYNC).expect("good");
     match responder.step(&stored) {
@@ -101,7 +103,7 @@ proptest! {
                     host.hear_versions(1, some);
                 }
                 1 if !is_asked => {
-                    let known = host.rows.items(COLLECTION, &Span::ALL).into_iter();
+                    let known = host.rows.items(COLLECTION, Depth::Full, &Span::ALL).into_iter();
                     let known: SortedItems = known.filter(|_| random.random_bool(0.9)).collect();
                     ask(&mut host, 2, initiate(&known).expect("all is there"));
                     is_asked = true;
@@ -121,7 +123,7 @@ proptest! {
         prop_assert_eq!(host.rows.versions.len(), versions.len());
         prop_assert!(!is_asked || answers(&mut host, 2).len() == 1);
         // A whole session, now that nothing is written any more.
-        let stored = host.rows.items(COLLECTION, &Span::ALL);
+        let stored = host.rows.items(COLLECTION, Depth::Full, &Span::ALL);
         let known: SortedItems = stored.iter().copied().filter(|_| random.random_bool(0.8)).collect();
         let mut needed = 0;
         let mut next = initiate(&known).ok();
@@ -154,7 +156,7 @@ fn many_peers_who_lack_the_same_share_what_is_read() {
     host.settle();
     host.restart(key(900).did(), EngineConfig::default());
     let before = host.reads;
-    let mut known: Vec<Item> = host.rows.items(COLLECTION, &Span::ALL);
+    let mut known: Vec<Item> = host.rows.items(COLLECTION, Depth::Full, &Span::ALL);
     known.remove(50);
     let message = initiate(&known.into_iter().collect::<SortedItems>()).expect("all is there");
     for peer in 2..202 {
@@ -218,7 +220,7 @@ fn items_are_held_within_a_budget_and_given_back_when_nobody_reconciles() {
     assert_eq!(host.engine.items_bytes(), 0);
 
     // A peer that lacks one stretch after the other, so that each is read.
-    let stored = host.rows.items(COLLECTION, &Span::ALL);
+    let stored = host.rows.items(COLLECTION, Depth::Full, &Span::ALL);
     for items in stored.chunks(20) {
         let lacking = stored.iter().filter(|item| !items.contains(item));
         let lacking: SortedItems = lacking.copied().collect();

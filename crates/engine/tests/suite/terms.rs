@@ -9,6 +9,7 @@ use minca_record::json::{Object, Value};
 use minca_record::note::sign_note;
 use minca_record::signing::SigningKey;
 use minca_sync::message::{Hello, Holds, Message, Reconcile, RequestId, Says};
+use minca_sync::shallow::Depth;
 use testkit::pen::{Draft, Pen, id_of, key, space};
 
 const FROZEN: Terms = Terms {
@@ -95,6 +96,7 @@ fn a_carry_space_holds_its_own_collections_alone_and_says_so() {
                 id: RequestId::from(7),
                 collection: Some(collection.into()),
                 message,
+                depth: Depth::Full,
             }),
         );
         while host.step() {}

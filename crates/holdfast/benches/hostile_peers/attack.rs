@@ -18,6 +18,7 @@ use minca_sync::message::{
     Holds, MAX_HELLO_COLLECTIONS, MAX_IDS, RequestId, write_hello, write_reconcile, write_want,
 };
 use minca_sync::negentropy::{SortedItems, initiate};
+use minca_sync::shallow::Depth;
 
 /// Versions that wait, signed beforehand.
 const WAITING: usize = 4_000;
@@ -80,7 +81,13 @@ impl Attack {
                 let message = initiate(&others(held.len())).unwrap();
                 let session = |number: u32| {
                     write_sync(&from, |out| {
-                        write_reconcile(out, RequestId::from(number), "app.load", &message);
+                        write_reconcile(
+                            out,
+                            RequestId::from(number),
+                            "app.load",
+                            Depth::Full,
+                            &message,
+                        );
                     })
                 };
                 (0..1_000).map(session).collect()

@@ -8,6 +8,7 @@ use minca_sync::message::{
 use minca_sync::negentropy::{
     Found, FrameLimit, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems, initiate,
 };
+use minca_sync::shallow::Depth;
 
 use super::peer::{Session, Wanted};
 use super::{Event, Sync, batches};
@@ -48,7 +49,7 @@ impl Sync {
             let id = RequestId::from(self.last_request);
             peer.under_way.insert(collection.clone());
             let mut payload = Vec::new();
-            write_reconcile(&mut payload, id, &collection, &message);
+            write_reconcile(&mut payload, id, &collection, Depth::Full, &message);
             let session = Session {
                 collection,
                 items,
@@ -90,7 +91,13 @@ impl Sync {
             return self.fail_session(from, session, holdings);
         }
         let mut payload = Vec::new();
-        write_reconcile(&mut payload, answer.id, &session.collection, &next);
+        write_reconcile(
+            &mut payload,
+            answer.id,
+            &session.collection,
+            Depth::Full,
+            &next,
+        );
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.sessions.insert(answer.id, session);
         }

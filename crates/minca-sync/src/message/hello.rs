@@ -8,6 +8,7 @@ use minca_record::{
 };
 
 use super::NotTaken;
+use crate::shallow::Depth;
 use crate::sum::FINGERPRINT_BYTES;
 
 /// Collections one hello may name, in `sums` and in `holds` (05 §4).
@@ -23,6 +24,8 @@ pub struct Hello {
     pub sums: BTreeMap<Box<str>, Option<[u8; FINGERPRINT_BYTES]>>,
     /// Whether it answers a hello. It is never answered by another.
     pub reply: bool,
+    /// The item sets the peer asks to compare (05 §5.1).
+    pub depth: Depth,
 }
 
 /// The collections a node holds (05 §5).
@@ -76,6 +79,7 @@ impl Hello {
                 .filter_map(|(name, sum)| Some((collection(name)?, fingerprint(sum))))
                 .collect(),
             reply: object.get("reply").and_then(Value::as_bool) == Some(true),
+            depth: Depth::read(object),
         })
     }
 }

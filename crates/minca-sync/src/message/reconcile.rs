@@ -6,6 +6,7 @@ use minca_record::{
 };
 
 use super::{NotTaken, RequestId, request_id};
+use crate::shallow::Depth;
 
 /// Bytes of a Negentropy message, before base64url (05 §4).
 pub const MAX_NEGENTROPY_BYTES: usize = 32_000;
@@ -22,6 +23,8 @@ pub struct Reconcile {
     /// The Negentropy message; `None` where there is none that could be read:
     /// it is answered [so](super::write_unreadable).
     pub message: Option<Vec<u8>>,
+    /// The item set to compare (05 §5.1).
+    pub depth: Depth,
 }
 
 /// A peer's answer to a round of ours.
@@ -54,6 +57,7 @@ impl Reconcile {
             id,
             collection: collection.as_str().map(Box::from),
             message: message(object),
+            depth: Depth::read(object),
         })
     }
 }

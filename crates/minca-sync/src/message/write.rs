@@ -5,6 +5,7 @@ use minca_record::{
 };
 
 use super::{Holds, RequestId, SYNC_VERSION};
+use crate::shallow::Depth;
 use crate::sum::FINGERPRINT_BYTES;
 
 /// Collection names up to this many bytes of JSON always fit in a hello.
@@ -54,12 +55,21 @@ pub fn write_hello<'a>(
 }
 
 /// A round of a session we initiate.
-pub fn write_reconcile(out: &mut Vec<u8>, id: RequestId, collection: &str, message: &[u8]) {
+pub fn write_reconcile(
+    out: &mut Vec<u8>,
+    id: RequestId,
+    collection: &str,
+    depth: Depth,
+    message: &[u8],
+) {
     begin(out, "reconcile");
     request(out, id);
     out.extend_from_slice(b",\"collection\":");
     string(out, collection);
     negentropy(out, message);
+    if depth == Depth::Shallow {
+        out.extend_from_slice(b",\"shallow\":true");
+    }
     out.push(b'}');
 }
 

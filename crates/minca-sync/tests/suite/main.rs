@@ -12,6 +12,7 @@ mod negentropy_against_the_crate;
 mod negentropy_vectors;
 mod network_properties;
 mod network_vectors;
+mod shallow;
 mod stored_items;
 mod sums;
 mod vectors;

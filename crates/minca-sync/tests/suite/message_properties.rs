@@ -12,6 +12,7 @@ use minca_sync::message::{
     limit_passed, write_hello, write_not_held, write_push_update, write_reconcile,
     write_reconciled, write_stored, write_unreadable, write_versions, write_want,
 };
+use minca_sync::shallow::Depth;
 use proptest::prelude::*;
 
 fn read(payload: &[u8]) -> Result<Message, NotTaken> {
@@ -64,7 +65,7 @@ proptest! {
             write_hello(out, &holds, sums.iter().map(|(name, sum)| (&**name, *sum)), reply);
         });
         let sums = sums.into_iter().map(|(name, sum)| (name, Some(sum))).collect();
-        prop_assert_eq!(message, Message::Hello(Hello { holds, sums, reply }));
+        prop_assert_eq!(message, Message::Hello(Hello { holds, sums, reply, depth: Depth::Full }));
     }
 
     #[test]
@@ -73,12 +74,11 @@ proptest! {
         collection in name(),
         message in prop::collection::vec(any::<u8>(), 0..300),
     ) {
-        let reconcile = written(|out| write_reconcile(out, id, &collection, &message));
+        let reconcile = written(|out| write_reconcile(out, id, &collection, Depth::Full, &message));
         let expected = Reconcile {
             id,
             collection: Some(collection),
-            message: Some(message.clone()),
-        };
+            message: Some(message.clone()), depth: Depth::Full };
         prop_assert_eq!(reconcile, Message::Reconcile(expected));
         let answer = written(|out| write_reconciled(out, id, &message));
         let says = Says::Message(message);
@@ -238,11 +238,12 @@ fn a_hello_carries_any_collection_name() {
 #[test]
 fn a_negentropy_message_has_at_most_32000_bytes() {
     let id = RequestId::from(1);
-    let message =
-        |length: usize| match written(|out| write_reconcile(out, id, "app.a", &vec![0; length])) {
-            Message::Reconcile(reconcile) => reconcile.message.map(|message| message.len()),
-            other => panic!("{other:?}"),
-        };
+    let message = |length: usize| match written(|out| {
+        write_reconcile(out, id, "app.a", Depth::Full, &vec![0; length])
+    }) {
+        Message::Reconcile(reconcile) => reconcile.message.map(|message| message.len()),
+        other => panic!("{other:?}"),
+    };
     assert_eq!(message(MAX_NEGENTROPY_BYTES), Some(32_000));
     assert_eq!(message(32_001), None);
     let answer = |length: usize| written(|out| write_reconciled(out, id, &vec![0; length]));
@@ -337,6 +338,7 @@ fn a_collection_no_collection_is_called_is_held_by_nobody() {
         id: RequestId::from(1),
         collection: None,
         message: Some(vec![0x61]),
+        depth: Depth::Full,
     };
     assert_eq!(message, Ok(Message::Reconcile(expected)));
 }

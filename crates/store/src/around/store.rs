@@ -8,6 +8,7 @@ use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, NamedFile};
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
+use minca_sync::shallow::Depth;
 
 use super::{Answer, Around, Step, StoreAround};
 use crate::{
@@ -76,9 +77,17 @@ impl<A: Around> Store for StoreAround<A> {
             .await
     }
 
-    async fn runs(&self, space: &ContentId, collections: &[String]) -> Answer<Vec<Vec<Run>>> {
+    async fn runs(
+        &self,
+        space: &ContentId,
+        collections: &[String],
+        depth: Depth,
+    ) -> Answer<Vec<Vec<Run>>> {
         self.around
-            .around(Step::read("runs"), self.store.runs(space, collections))
+            .around(
+                Step::read("runs"),
+                self.store.runs(space, collections, depth),
+            )
             .await
     }
 
@@ -86,9 +95,10 @@ impl<A: Around> Store for StoreAround<A> {
         &self,
         space: &ContentId,
         collection: &str,
+        depth: Depth,
         spans: &[Span],
     ) -> Answer<Vec<Vec<Item>>> {
-        let step = self.store.items(space, collection, spans);
+        let step = self.store.items(space, collection, depth, spans);
         self.around.around(Step::read("items"), step).await
     }
 

@@ -46,6 +46,7 @@ use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, NamedFile};
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
+use minca_sync::shallow::Depth;
 use tokio::time::timeout;
 
 use crate::failure::unavailable;
@@ -153,8 +154,9 @@ impl Store for PostgresStore {
         &self,
         space: &ContentId,
         collections: &[String],
+        depth: Depth,
     ) -> Result<Vec<Vec<Run>>, StoreError> {
-        self.within(runs::read(&self.pool, space, collections))
+        self.within(runs::read(&self.pool, space, collections, depth))
             .await
     }
 
@@ -162,9 +164,10 @@ impl Store for PostgresStore {
         &self,
         space: &ContentId,
         collection: &str,
+        depth: Depth,
         spans: &[Span],
     ) -> Result<Vec<Vec<Item>>, StoreError> {
-        self.within(runs::items(&self.pool, space, collection, spans))
+        self.within(runs::items(&self.pool, space, collection, depth, spans))
             .await
     }
 

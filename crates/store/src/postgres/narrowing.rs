@@ -11,7 +11,7 @@ use super::commit::{column, write_within};
 use super::error::failed;
 use super::lease::{begin_fenced, to_number};
 use super::pool::Pool;
-use crate::codec::{id, sum, to_integer, to_limit};
+use crate::codec::{id, sum_columns, sums, to_integer, to_limit};
 use crate::{Lease, Shard, SpaceBatch, StoreError};
 
 /// Off an index of those that keep something until some time.
@@ -46,13 +46,15 @@ struct FirstRun {
     collection: i32,
     items: i64,
     sum: Vec<u8>,
+    shallow: Vec<u8>,
     first: Vec<u8>,
     run_items: i64,
     run_sum: Vec<u8>,
+    run_shallow: Vec<u8>,
 }
 
-const FIRST_RUN: &str = "SELECT c.collection, c.items, c.sum,
-        r.first, r.items AS run_items, r.sum AS run_sum
+const FIRST_RUN: &str = "SELECT c.collection, c.items, c.sum, c.shallow,
+        r.first, r.items AS run_items, r.sum AS run_sum, r.shallow AS run_shallow
     FROM spaces s
     JOIN collections c ON c.space = s.space AND NOT starts_with(c.name, 'sys.')
     JOIN runs r ON r.space = c.space AND r.collection = c.collection
@@ -91,6 +93,9 @@ pub(super) async fn narrow(
     let dropping = SpaceBatch { space, batch };
     write_within(&mut transaction, lease, &mut locked, dropping).await?;
     remove(&mut transaction, number, &versions).await?;
+    // Dropping the bodies changed the shallow sums.
+    let run = sqlx::query_as(FIRST_RUN).bind(number).bind(to_integer(now));
+    let run = run.fetch_one(&mut *transaction).await.map_err(failed)?;
     let is_last = take_off(&mut transaction, number, &run).await?;
     if is_last {
         forget_unused(&mut transaction, number).await?;
@@ -186,8 +191,9 @@ async fn take_off(
     space: i64,
     run: &FirstRun,
 ) -> Result<bool, StoreError> {
-    let mut left = sum(run.items, &run.sum)?;
-    left.subtract(&sum(run.run_items, &run.run_sum)?);
+    let mut left = sums(run.items, &run.sum, &run.shallow)?;
+    left.subtract(&sums(run.run_items, &run.run_sum, &run.run_shallow)?);
+    let (items, sum, shallow) = sum_columns(&left);
     sqlx::query("DELETE FROM runs WHERE space = $1 AND collection = $2 AND first = $3")
         .bind(space)
         .bind(run.collection)
@@ -195,14 +201,18 @@ async fn take_off(
         .execute(&mut *connection)
         .await
         .map_err(failed)?;
-    sqlx::query("UPDATE collections SET items = $3, sum = $4 WHERE space = $1 AND collection = $2")
-        .bind(space)
-        .bind(run.collection)
-        .bind(to_integer(left.count()))
-        .bind(left.value().to_vec())
-        .execute(&mut *connection)
-        .await
-        .map_err(failed)?;
+    sqlx::query(
+        "UPDATE collections SET items = $3, sum = $4, shallow = $5
+         WHERE space = $1 AND collection = $2",
+    )
+    .bind(space)
+    .bind(run.collection)
+    .bind(items)
+    .bind(sum)
+    .bind(shallow)
+    .execute(&mut *connection)
+    .await
+    .map_err(failed)?;
     sqlx::query("DELETE FROM collections WHERE space = $1 AND collection = $2 AND items = 0")
         .bind(space)
         .bind(run.collection)

@@ -15,7 +15,7 @@ use sqlx::postgres::PgRow;
 use super::collection_name::unescape;
 use super::error::failed;
 use super::pool::Pool;
-use crate::codec::{count, id, optional_id, sum, to_limit};
+use crate::codec::{self, count, id, optional_id, to_limit};
 use crate::failure::corrupt;
 use crate::{StoreError, holding};
 
@@ -36,7 +36,7 @@ const OPEN: &str = "WITH here AS (
            here.to_restore, here.is_carry_space, here.takes, here.bytes
     FROM here JOIN constitutions t USING (space)
     UNION ALL
-    SELECT 1, NULL, c.name, NULL, c.sum, NULL, NULL, c.items, NULL, NULL, NULL
+    SELECT 1, NULL, c.name, NULL, c.sum, c.shallow, NULL, c.items, NULL, NULL, NULL
     FROM here JOIN collections c USING (space)
     UNION ALL
     SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, NULL, NULL, NULL, NULL
@@ -93,10 +93,8 @@ pub(super) async fn open(
             COLLECTION => {
                 let items = row.try_get(7).map_err(failed)?;
                 let value: &[u8] = row.try_get(4).map_err(failed)?;
-                sums.push((
-                    unescape(row.try_get(2).map_err(failed)?),
-                    sum(items, value)?,
-                ));
+                let both = codec::sums(items, value, row.try_get(5).map_err(failed)?)?;
+                sums.push((unescape(row.try_get(2).map_err(failed)?), both));
             }
             WANTS_FILES => wants_files = true,
             WAITING => waiting.push(crate::waiting::decode(

@@ -5,21 +5,28 @@ use std::collections::BTreeMap;
 use minca_record::content_id::ContentId;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
+use minca_sync::shallow::{Depth, Sums};
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use super::collection_name::escape;
+use super::commit::column;
 use super::error::failed;
 use super::pool::Pool;
 use crate::StoreError;
-use crate::codec::{item, item_key, item_of_key, span_ends, sum, to_integer};
-use crate::runs::{Grown, LongRun, Touched, among, by_place, cut, grow, reach};
+use crate::codec::{item, item_key, item_of_key, span_ends, sum_columns, sums, to_integer};
+use crate::runs::{
+    Grown, ItemSums, LongRun, StoredRun, Touched, among, by_place, cut, grow, reach,
+};
 
 /// A collection, by its space's number and its own.
 pub(super) type CollectionNumber = (i64, i32);
 
+/// The collection's index in the request, `first`, `items`, `sum` and `shallow`.
+type RunColumns = (i64, Vec<u8>, i64, Vec<u8>, Vec<u8>);
+
 /// The runs of collections.
-const RUNS: &str = "SELECT asked.place - 1, r.first, r.items, r.sum
+const RUNS: &str = "SELECT asked.place - 1, r.first, r.items, r.sum, r.shallow
     FROM spaces s
     CROSS JOIN unnest($2::text[]) WITH ORDINALITY AS asked (name, place)
     JOIN collections c ON c.space = s.space AND sha256(c.name::bytea) = sha256(asked.name::bytea)
@@ -30,9 +37,10 @@ pub(super) async fn read(
     pool: &Pool,
     space: &ContentId,
     collections: &[String],
+    depth: Depth,
 ) -> Result<Vec<Vec<Run>>, StoreError> {
     let mut connection = pool.get().await?;
-    let rows: Vec<(i64, Vec<u8>, i64, Vec<u8>)> = sqlx::query_as(RUNS)
+    let rows: Vec<RunColumns> = sqlx::query_as(RUNS)
         .bind(space.digest().as_slice())
         .bind(
             collections
@@ -44,10 +52,10 @@ pub(super) async fn read(
         .await
         .map_err(failed)?;
     connection.done();
-    let rows = rows.iter().map(|(place, first, items, value)| {
+    let rows = rows.iter().map(|(place, first, items, value, shallow)| {
         let run = Run {
             first: item_of_key(first)?,
-            sum: sum(*items, value)?,
+            sum: sums(*items, value, shallow)?.at(depth),
         };
         Ok((*place, run))
     });
@@ -58,20 +66,20 @@ pub(super) async fn read(
 /// second, of all between, and of the last place's. As one condition on both columns, Postgres
 /// would go on to the end of a second, in which an import may have thousands of versions. A
 /// query that sorts stands for itself too: put into the one around it, all of the space is gone
-/// through for each span.
+/// through for each span. Only a statement that uses `is_shallow` reads the table.
 const OF_EACH_SPAN: &str = "CROSS JOIN LATERAL (
-        SELECT timestamp, id FROM versions
+        SELECT timestamp, id, always_shallow OR body IS NOT NULL AS is_shallow FROM versions
         WHERE space = asked.space AND collection = asked.collection
           AND timestamp = asked.from_time AND id >= asked.from_id
           AND id < CASE WHEN asked.from_time = asked.to_time THEN asked.to_id
               WHEN asked.from_time < asked.to_time THEN decode(repeat('ff', 33), 'hex')
               ELSE '' END
         UNION ALL
-        SELECT timestamp, id FROM versions
+        SELECT timestamp, id, always_shallow OR body IS NOT NULL AS is_shallow FROM versions
         WHERE space = asked.space AND collection = asked.collection
           AND timestamp > asked.from_time AND timestamp < asked.to_time
         UNION ALL
-        SELECT timestamp, id FROM versions
+        SELECT timestamp, id, always_shallow OR body IS NOT NULL AS is_shallow FROM versions
         WHERE space = asked.space AND collection = asked.collection
           AND timestamp = asked.to_time AND id < asked.to_id AND asked.from_time < asked.to_time
     ) v";
@@ -91,14 +99,19 @@ pub(super) async fn items(
     pool: &Pool,
     space: &ContentId,
     collection: &str,
+    depth: Depth,
     spans: &[Span],
 ) -> Result<Vec<Vec<Item>>, StoreError> {
     let (from, to): (Vec<_>, Vec<_>) = spans.iter().map(span_ends).unzip();
     let (from_times, from_ids): (Vec<i64>, Vec<Vec<u8>>) = from.into_iter().unzip();
     let (to_times, to_ids): (Vec<i64>, Vec<Vec<u8>>) = to.into_iter().unzip();
     let mut connection = pool.get().await?;
+    let filter = match depth {
+        Depth::Full => "",
+        Depth::Shallow => "WHERE v.is_shallow",
+    };
     let rows: Vec<(i64, i64, Vec<u8>)> =
-        sqlx::query_as(AssertSqlSafe(format!("{ITEMS} {OF_EACH_SPAN}")))
+        sqlx::query_as(AssertSqlSafe(format!("{ITEMS} {OF_EACH_SPAN} {filter}")))
             .bind(space.digest().as_slice())
             .bind(escape(collection))
             .bind(from_times)
@@ -117,15 +130,9 @@ pub(super) async fn items(
 /// Adds items, which are not written yet, to the runs of their collections. Of runs that
 /// come out longer than [`RUN_ITEMS`](minca_sync::run::RUN_ITEMS) the items held are read, and
 /// cut together with these.
-pub(super) async fn add(
-    connection: &mut PgConnection,
-    mut items: Items,
-) -> Result<(), sqlx::Error> {
-    for items in items.values_mut() {
-        items.sort_unstable();
-    }
+pub(super) async fn add(connection: &mut PgConnection, items: Items) -> Result<(), sqlx::Error> {
     let mut touched = touched(connection, &items).await?;
-    let mut written: Vec<(CollectionNumber, Run)> = Vec::new();
+    let mut written: Vec<(CollectionNumber, StoredRun)> = Vec::new();
     let mut long: Vec<(CollectionNumber, LongRun)> = Vec::new();
     for (collection, items) in &items {
         let grown: Grown = grow(touched.remove(collection).unwrap_or_default(), items);
@@ -134,10 +141,12 @@ pub(super) async fn add(
     }
     if !long.is_empty() {
         let held = items_between(connection, &long).await?;
-        for ((collection, run), mut held) in long.iter().zip(held) {
-            let new = items.get(collection).into_iter().flatten();
-            held.extend(new.filter(|item| run.span.contains(item)));
-            held.sort_unstable();
+        for ((collection, run), held) in long.iter().zip(held) {
+            let mut held = ItemSums::from_iter(held);
+            let changes = items.get(collection).into_iter().flatten();
+            for (item, change) in changes.filter(|(item, _)| run.span.contains(item)) {
+                held.entry(*item).or_default().merge(change);
+            }
             written.extend(cut(&held).into_iter().map(|run| (*collection, run)));
         }
         remove(connection, &long).await?;
@@ -147,11 +156,12 @@ pub(super) async fn add(
 
 /// The run that the least of a collection's items belongs to, and so many behind it: a few
 /// searches a collection.
-const AROUND: &str = "SELECT asked.space, asked.collection, r.first, r.items, r.sum, r.is_first
+const AROUND: &str =
+    "SELECT asked.space, asked.collection, r.first, r.items, r.sum, r.shallow, r.is_first
     FROM unnest($1::bigint[], $2::integer[], $3::bytea[], $4::bigint[])
         AS asked (space, collection, least, count)
     CROSS JOIN LATERAL (
-        (SELECT r.first, r.items, r.sum, NOT EXISTS (
+        (SELECT r.first, r.items, r.sum, r.shallow, NOT EXISTS (
              SELECT FROM runs b WHERE b.space = r.space AND b.collection = r.collection
                AND b.first < r.first
          ) AS is_first
@@ -160,7 +170,7 @@ const AROUND: &str = "SELECT asked.space, asked.collection, r.first, r.items, r.
            AND r.first <= asked.least
          ORDER BY r.first DESC LIMIT 1)
         UNION ALL
-        (SELECT r.first, r.items, r.sum, false FROM runs r
+        (SELECT r.first, r.items, r.sum, r.shallow, false FROM runs r
          WHERE r.space = asked.space AND r.collection = asked.collection
            AND r.first > asked.least
          ORDER BY r.first LIMIT asked.count)
@@ -181,7 +191,7 @@ const TOUCHED: &str = "WITH touched AS (
         ) AS first
         FROM unnest($1::bigint[], $2::integer[], $3::bytea[]) AS asked (space, collection, item)
     )
-    SELECT space, collection, first, r.items, r.sum,
+    SELECT space, collection, first, r.items, r.sum, r.shallow,
         NOT EXISTS (
             SELECT FROM runs b WHERE b.space = t.space AND b.collection = t.collection
               AND b.first < t.first
@@ -192,7 +202,7 @@ const TOUCHED: &str = "WITH touched AS (
     FROM touched t JOIN runs r USING (space, collection, first)
     ORDER BY t.first";
 
-type Items = BTreeMap<CollectionNumber, Vec<Item>>;
+type Items = BTreeMap<CollectionNumber, ItemSums>;
 type TouchedRuns = BTreeMap<CollectionNumber, Vec<Touched>>;
 
 /// The runs that items, each collection's in order, belong to, in order.
@@ -200,7 +210,8 @@ async fn touched(connection: &mut PgConnection, items: &Items) -> Result<Touched
     let mut around = around(connection, items).await?;
     let (mut touched, mut scattered) = (TouchedRuns::new(), Items::new());
     for (collection, items) in items {
-        match among(around.remove(collection).unwrap_or_default(), items) {
+        let keys: Vec<Item> = items.keys().copied().collect();
+        match among(around.remove(collection).unwrap_or_default(), &keys) {
             Some(runs) => {
                 touched.insert(*collection, runs);
             }
@@ -217,7 +228,9 @@ async fn touched(connection: &mut PgConnection, items: &Items) -> Result<Touched
 
 async fn around(connection: &mut PgConnection, items: &Items) -> Result<TouchedRuns, sqlx::Error> {
     let (spaces, collections): (Vec<i64>, Vec<i32>) = items.keys().copied().unzip();
-    let least = items.values().map(|items| items.first().map(item_key));
+    let least = items
+        .values()
+        .map(|items| items.keys().next().map(item_key));
     let least: Vec<_> = least.map(|key| key.map(|key| key.to_vec())).collect();
     let counts: Vec<_> = items
         .values()
@@ -235,7 +248,7 @@ async fn around(connection: &mut PgConnection, items: &Items) -> Result<TouchedR
         let collection = (row.try_get(0)?, row.try_get(1)?);
         around.entry(collection).or_default().push(Touched {
             run: run_of(row)?,
-            is_first: row.try_get(5)?,
+            is_first: row.try_get(6)?,
             next: None,
         });
     }
@@ -248,7 +261,7 @@ async fn touched_one_by_one(
 ) -> Result<TouchedRuns, sqlx::Error> {
     let (mut spaces, mut collections, mut keys) = (Vec::new(), Vec::new(), Vec::new());
     for ((space, collection), items) in items {
-        for item in items {
+        for item in items.keys() {
             spaces.push(*space);
             collections.push(*collection);
             keys.push(item_key(item).to_vec());
@@ -263,10 +276,10 @@ async fn touched_one_by_one(
     let mut touched = TouchedRuns::new();
     for row in &rows {
         let collection = (row.try_get(0)?, row.try_get(1)?);
-        let next: Option<&[u8]> = row.try_get(6)?;
+        let next: Option<&[u8]> = row.try_get(7)?;
         touched.entry(collection).or_default().push(Touched {
             run: run_of(row)?,
-            is_first: row.try_get(5)?,
+            is_first: row.try_get(6)?,
             next: next.map(item_of_key).transpose().map_err(decoding)?,
         });
     }
@@ -274,15 +287,15 @@ async fn touched_one_by_one(
 }
 
 /// A run from the third column on.
-fn run_of(row: &PgRow) -> Result<Run, sqlx::Error> {
-    Ok(Run {
+fn run_of(row: &PgRow) -> Result<StoredRun, sqlx::Error> {
+    Ok(StoredRun {
         first: item_of_key(row.try_get(2)?).map_err(decoding)?,
-        sum: sum(row.try_get(3)?, row.try_get(4)?).map_err(decoding)?,
+        sums: sums(row.try_get(3)?, row.try_get(4)?, row.try_get(5)?).map_err(decoding)?,
     })
 }
 
 /// The items of runs.
-const BETWEEN: &str = "SELECT asked.place - 1, v.timestamp, v.id
+const BETWEEN: &str = "SELECT asked.place - 1, v.timestamp, v.id, v.is_shallow
     FROM unnest($1::bigint[], $2::integer[], $3::bigint[], $4::bytea[], $5::bigint[], $6::bytea[])
         WITH ORDINALITY AS asked (space, collection, from_time, from_id, to_time, to_id, place)";
 
@@ -290,14 +303,14 @@ const BETWEEN: &str = "SELECT asked.place - 1, v.timestamp, v.id
 async fn items_between(
     connection: &mut PgConnection,
     runs: &[(CollectionNumber, LongRun)],
-) -> Result<Vec<Vec<Item>>, sqlx::Error> {
+) -> Result<Vec<Vec<(Item, Sums)>>, sqlx::Error> {
     let (spaces, collections): (Vec<i64>, Vec<i32>) =
         runs.iter().map(|(number, _)| *number).unzip();
     let ends = runs.iter().map(|(_, run)| span_ends(&run.span));
     let (from, to): (Vec<_>, Vec<_>) = ends.unzip();
     let (from_times, from_ids): (Vec<i64>, Vec<Vec<u8>>) = from.into_iter().unzip();
     let (to_times, to_ids): (Vec<i64>, Vec<Vec<u8>>) = to.into_iter().unzip();
-    let rows: Vec<(i64, i64, Vec<u8>)> =
+    let rows: Vec<(i64, i64, Vec<u8>, bool)> =
         sqlx::query_as(AssertSqlSafe(format!("{BETWEEN} {OF_EACH_SPAN}")))
             .bind(spaces)
             .bind(collections)
@@ -308,8 +321,11 @@ async fn items_between(
             .fetch_all(connection)
             .await?;
     let rows = rows.iter();
-    let rows = rows.map(|(place, timestamp, id)| Ok((*place, item(*timestamp, id)?)));
-    by_place(rows, runs.len(), |item| *item).map_err(decoding)
+    let rows = rows.map(|(place, timestamp, id, is_shallow)| {
+        let item = item(*timestamp, id)?;
+        Ok((*place, (item, Sums::of_version(&item.id, *is_shallow))))
+    });
+    by_place(rows, runs.len(), |(item, _)| *item).map_err(decoding)
 }
 
 async fn remove(
@@ -338,27 +354,26 @@ async fn remove(
 
 async fn write(
     connection: &mut PgConnection,
-    runs: &[(CollectionNumber, Run)],
+    runs: &[(CollectionNumber, StoredRun)],
 ) -> Result<(), sqlx::Error> {
     let (spaces, collections): (Vec<i64>, Vec<i32>) =
         runs.iter().map(|(number, _)| *number).unzip();
-    let (mut firsts, mut counts, mut sums) = (Vec::new(), Vec::new(), Vec::new());
-    for (_, run) in runs {
-        firsts.push(item_key(&run.first).to_vec());
-        counts.push(to_integer(run.sum.count()));
-        sums.push(run.sum.value().to_vec());
-    }
+    let firsts = column(runs, |(_, run)| item_key(&run.first).to_vec());
+    let (counts, sums, shallow): (Vec<_>, Vec<_>, Vec<_>) =
+        runs.iter().map(|(_, run)| sum_columns(&run.sums)).collect();
     sqlx::query(
-        "INSERT INTO runs (space, collection, first, items, sum)
-         SELECT * FROM unnest($1::bigint[], $2::integer[], $3::bytea[], $4::bigint[], $5::bytea[])
+        "INSERT INTO runs (space, collection, first, items, sum, shallow)
+         SELECT * FROM unnest($1::bigint[], $2::integer[], $3::bytea[], $4::bigint[], $5::bytea[],
+                              $6::bytea[])
          ON CONFLICT (space, collection, first)
-         DO UPDATE SET items = excluded.items, sum = excluded.sum",
+         DO UPDATE SET items = excluded.items, sum = excluded.sum, shallow = excluded.shallow",
     )
     .bind(spaces)
     .bind(collections)
     .bind(firsts)
     .bind(counts)
     .bind(sums)
+    .bind(shallow)
     .execute(connection)
     .await?;
     Ok(())

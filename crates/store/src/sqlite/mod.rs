@@ -47,6 +47,7 @@ use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, NamedFile};
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
+use minca_sync::shallow::Depth;
 use sqlx::SqlitePool;
 
 use crate::{
@@ -132,17 +133,19 @@ impl Store for SqliteStore {
         &self,
         space: &ContentId,
         collections: &[String],
+        depth: Depth,
     ) -> Result<Vec<Vec<Run>>, StoreError> {
-        runs::read(&self.readers, space, collections).await
+        runs::read(&self.readers, space, collections, depth).await
     }
 
     async fn items(
         &self,
         space: &ContentId,
         collection: &str,
+        depth: Depth,
         spans: &[Span],
     ) -> Result<Vec<Vec<Item>>, StoreError> {
-        runs::items(&self.readers, space, collection, spans).await
+        runs::items(&self.readers, space, collection, depth, spans).await
     }
 
     async fn versions(

@@ -82,6 +82,7 @@ async fn nothing_is_read_that_was_not_named() {
         runs::ITEMS,
         runs::TOUCHED,
         runs::BETWEEN,
+        keep::LOCATE,
         segments::UNSEGMENTED,
         segments::SPACES_TO_SEGMENT,
         behind::BEHIND,

@@ -16,7 +16,7 @@ use sqlx::{Row, SqlitePool};
 use super::arrays::{ids_json, texts_json};
 use super::error::failed;
 use super::open::ROWS_READ_AHEAD;
-use crate::codec::{count, id, optional_id, sum};
+use crate::codec::{self, count, id, optional_id};
 use crate::failure::corrupt;
 use crate::{StoreError, holding};
 
@@ -38,7 +38,7 @@ pub(super) const OPEN: &str =
         here.is_carry_space, here.takes, here.bytes
     FROM here
     UNION ALL
-    SELECT 1, NULL, c.name, NULL, c.sum, NULL, NULL, c.items, NULL, NULL, NULL
+    SELECT 1, NULL, c.name, NULL, c.sum, c.shallow, NULL, c.items, NULL, NULL, NULL
     FROM here CROSS JOIN collections c ON c.space = here.space
     UNION ALL
     SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, NULL, NULL, NULL, NULL
@@ -90,7 +90,8 @@ pub(super) async fn open(
             COLLECTION => {
                 let items = row.try_get(7).map_err(failed)?;
                 let value: &[u8] = row.try_get(4).map_err(failed)?;
-                sums.push((row.try_get(2).map_err(failed)?, sum(items, value)?));
+                let both = codec::sums(items, value, row.try_get(5).map_err(failed)?)?;
+                sums.push((row.try_get(2).map_err(failed)?, both));
             }
             WANTS_FILES => wants_files = true,
             WAITING => waiting.push(crate::waiting::decode(

@@ -4,20 +4,21 @@ use data_encoding::HEXUPPER;
 use minca_record::content_id::ContentId;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
+use minca_sync::shallow::{Depth, Sums};
 use sqlx::{SqliteConnection, SqlitePool};
 
 use super::arrays::{blobs_json, spans_json, texts_json};
 use super::error::failed;
 use super::rows::write_rows;
 use crate::StoreError;
-use crate::codec::{item, item_key, item_of_key, span_ends, sum, to_integer};
+use crate::codec::{item, item_key, item_of_key, span_ends, sum_columns, sums};
 use crate::failure::corrupt;
-use crate::runs::{Grown, LongRun, Touched, by_place, cut, grow};
+use crate::runs::{Grown, ItemSums, LongRun, StoredRun, Touched, by_place, cut, grow};
 
 /// The runs of collections, those of one in one text: a row costs several times what is in
 /// it.
 pub(super) const RUNS: &str = "SELECT asked.key, (
-        SELECT group_concat(hex(r.first) || hex(r.sum) || r.items) FROM runs r
+        SELECT group_concat(hex(r.first) || hex(r.sum) || hex(r.shallow) || r.items) FROM runs r
         WHERE r.space = c.space AND r.collection = c.collection
     )
     FROM spaces s
@@ -29,6 +30,7 @@ pub(super) async fn read(
     readers: &SqlitePool,
     space: &ContentId,
     collections: &[String],
+    depth: Depth,
 ) -> Result<Vec<Vec<Run>>, StoreError> {
     let rows: Vec<(i64, Option<String>)> = sqlx::query_as(RUNS)
         .bind(space.digest().as_slice())
@@ -38,16 +40,18 @@ pub(super) async fn read(
         .map_err(failed)?;
     let runs = listed(&rows, |text| {
         let (first, text) = take_bytes::<40>(text)?;
-        let (value, items) = take_bytes::<32>(text)?;
+        let (value, text) = take_bytes::<32>(text)?;
+        let (shallow, items) = take_bytes::<40>(text)?;
         Ok(Run {
             first: item_of_key(&first)?,
-            sum: sum(number(items)?, &value)?,
+            sum: sums(number(items)?, &value, &shallow)?.at(depth),
         })
     });
     by_place(runs, collections.len(), |run| run.first)
 }
 
-/// The items of spans of a collection, off the index alone, those of one in one text.
+/// The items of spans of a collection, one text per span. With `?4` (the full set), only the
+/// index is read.
 pub(super) const ITEMS: &str =
     "WITH asked (place, from_time, from_id, to_time, to_id) AS MATERIALIZED (
         SELECT key, value ->> 0, unhex(value ->> 1), value ->> 2, unhex(value ->> 3)
@@ -59,6 +63,7 @@ pub(super) const ITEMS: &str =
         WHERE v.space = c.space AND v.collection = c.collection
           AND (v.timestamp, v.id) >= (asked.from_time, asked.from_id)
           AND (v.timestamp, v.id) < (asked.to_time, asked.to_id)
+          AND (?4 OR v.always_shallow OR v.body IS NOT NULL)
     )
     FROM spaces s
     CROSS JOIN collections c ON c.space = s.space AND c.name = ?2
@@ -69,12 +74,14 @@ pub(super) async fn items(
     readers: &SqlitePool,
     space: &ContentId,
     collection: &str,
+    depth: Depth,
     spans: &[Span],
 ) -> Result<Vec<Vec<Item>>, StoreError> {
     let rows: Vec<(i64, Option<String>)> = sqlx::query_as(ITEMS)
         .bind(space.digest().as_slice())
         .bind(collection)
         .bind(spans_json(spans))
+        .bind(depth == Depth::Full)
         .fetch_all(readers)
         .await
         .map_err(failed)?;
@@ -116,7 +123,7 @@ fn not_listed() -> StoreError {
 }
 
 /// A run's first item, count and sum, whether it is the first, and where the next begins.
-type TouchedColumns = (Vec<u8>, i64, Vec<u8>, bool, Option<Vec<u8>>);
+type TouchedColumns = (Vec<u8>, i64, Vec<u8>, Vec<u8>, bool, Option<Vec<u8>>);
 
 /// Adds `items`, which are written already, to the runs of a collection. Runs
 /// that come out longer than [`RUN_ITEMS`](minca_sync::run::RUN_ITEMS) are read and cut.
@@ -124,11 +131,10 @@ pub(super) async fn add(
     connection: &mut SqliteConnection,
     space: i64,
     collection: i64,
-    mut items: Vec<Item>,
+    items: &ItemSums,
 ) -> Result<(), StoreError> {
-    items.sort_unstable();
-    let touched = touched(connection, space, collection, &items).await?;
-    let Grown { mut written, long } = grow(touched, &items);
+    let touched = touched(connection, space, collection, items).await?;
+    let Grown { mut written, long } = grow(touched, items);
     for LongRun { first, span } in long {
         let items = items_between(connection, space, collection, &span).await?;
         remove(connection, space, collection, &first).await?;
@@ -138,7 +144,7 @@ pub(super) async fn add(
 }
 
 /// The runs that items belong to, by a search per item.
-pub(super) const TOUCHED: &str = "SELECT first, items, sum,
+pub(super) const TOUCHED: &str = "SELECT first, items, sum, shallow,
         first = (SELECT min(first) FROM runs WHERE space = ?1 AND collection = ?2),
         (SELECT min(first) FROM runs AS after
          WHERE after.space = ?1 AND after.collection = ?2 AND after.first > runs.first)
@@ -158,20 +164,20 @@ async fn touched(
     connection: &mut SqliteConnection,
     space: i64,
     collection: i64,
-    items: &[Item],
+    items: &ItemSums,
 ) -> Result<Vec<Touched>, StoreError> {
     let rows: Vec<TouchedColumns> = sqlx::query_as(TOUCHED)
         .bind(space)
         .bind(collection)
-        .bind(blobs_json(items.iter().map(item_key)))
+        .bind(blobs_json(items.keys().map(item_key)))
         .fetch_all(connection)
         .await
         .map_err(failed)?;
     rows.iter()
-        .map(|(first, items, value, is_first, next)| {
-            let run = Run {
+        .map(|(first, items, value, shallow, is_first, next)| {
+            let run = StoredRun {
                 first: item_of_key(first)?,
-                sum: sum(*items, value)?,
+                sums: sums(*items, value, shallow)?,
             };
             let next = next.as_deref().map(item_of_key).transpose()?;
             Ok(Touched {
@@ -184,7 +190,8 @@ async fn touched(
 }
 
 /// The items of a run.
-pub(super) const BETWEEN: &str = "SELECT timestamp, id FROM versions INDEXED BY versions_by_item
+pub(super) const BETWEEN: &str = "SELECT timestamp, id, always_shallow OR body IS NOT NULL
+    FROM versions INDEXED BY versions_by_item
     WHERE space = ?1 AND collection = ?2
       AND (timestamp, id) >= (?3, ?4) AND (timestamp, id) < (?5, ?6)
     ORDER BY timestamp, id";
@@ -195,9 +202,9 @@ async fn items_between(
     space: i64,
     collection: i64,
     span: &Span,
-) -> Result<Vec<Item>, StoreError> {
+) -> Result<ItemSums, StoreError> {
     let (from, to) = span_ends(span);
-    let rows: Vec<(i64, Vec<u8>)> = sqlx::query_as(BETWEEN)
+    let rows: Vec<(i64, Vec<u8>, bool)> = sqlx::query_as(BETWEEN)
         .bind(space)
         .bind(collection)
         .bind(from.0)
@@ -208,7 +215,10 @@ async fn items_between(
         .await
         .map_err(failed)?;
     rows.iter()
-        .map(|(timestamp, id)| item(*timestamp, id))
+        .map(|(timestamp, id, is_shallow)| {
+            let item = item(*timestamp, id)?;
+            Ok((item, Sums::of_version(&item.id, *is_shallow)))
+        })
         .collect()
 }
 
@@ -232,22 +242,24 @@ async fn write(
     connection: &mut SqliteConnection,
     space: i64,
     collection: i64,
-    runs: &[Run],
+    runs: &[StoredRun],
 ) -> Result<(), StoreError> {
     write_rows(
         connection,
-        "INSERT INTO runs (space, collection, first, items, sum) ",
+        "INSERT INTO runs (space, collection, first, items, sum, shallow) ",
         runs,
         |columns, run| {
+            let (items, sum, shallow) = sum_columns(&run.sums);
             columns
                 .push_bind(space)
                 .push_bind(collection)
                 .push_bind(item_key(&run.first).to_vec())
-                .push_bind(to_integer(run.sum.count()))
-                .push_bind(run.sum.value().to_vec());
+                .push_bind(items)
+                .push_bind(sum)
+                .push_bind(shallow);
         },
         " ON CONFLICT (space, collection, first)
-          DO UPDATE SET items = excluded.items, sum = excluded.sum",
+          DO UPDATE SET items = excluded.items, sum = excluded.sum, shallow = excluded.shallow",
     )
     .await
     .map_err(failed)?;

@@ -16,7 +16,7 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use crate::conformance::files_model::{file, names};
 use crate::conformance::hosting::{held, with_carry_space};
-use crate::conformance::model::{Model, keeping, version, waiting_writes};
+use crate::conformance::model::{Model, as_edit, keeping, version, waiting_writes};
 use crate::conformance::subscriptions::{at_revision, id, request, write};
 use crate::conformance::{Database, carry, new_space, space};
 
@@ -33,7 +33,7 @@ const SLOW_TESTS: &str = "HOLDFAST_SLOW_TESTS";
 fn versions_of(batch: u64) -> Vec<VersionRow> {
     let count = 1 + batch * 31 % 120;
     (0..count)
-        .map(|place| version(batch * 1_000 + place))
+        .map(|place| as_edit(version(batch * 1_000 + place)))
         .collect()
 }
 

@@ -3,6 +3,7 @@
 mod processes;
 
 use crate::conformance;
+use minca_sync::shallow::Depth;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -39,14 +40,20 @@ async fn a_store_opened_again_holds_the_same() {
     model.apply(&batch);
     commit(&*store, &lease, held, batch).await;
     let carried = store.carried(None, 10).await.unwrap();
-    let runs = store.runs(&held, &["notes".to_owned()]).await.unwrap();
+    let runs = store
+        .runs(&held, &["notes".to_owned()], Depth::Full)
+        .await
+        .unwrap();
     store.close().await;
     drop(store);
 
     let store = open(folder.path()).await;
     assert_eq!(store.carried(None, 10).await.unwrap(), carried);
     assert_eq!(
-        store.runs(&held, &["notes".to_owned()]).await.unwrap(),
+        store
+            .runs(&held, &["notes".to_owned()], Depth::Full)
+            .await
+            .unwrap(),
         runs
     );
     model.check(&*store, held).await;

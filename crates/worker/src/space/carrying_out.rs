@@ -83,8 +83,12 @@ impl SpaceTask {
                     .map_err(|error| failure_of(&error));
                 Event::Found { job, found }
             })),
-            Effect::ReadRuns { job, collections } => self.under_way.push(Box::pin(async move {
-                let runs = shared.store.runs(&space, &collections).await;
+            Effect::ReadRuns {
+                job,
+                collections,
+                depth,
+            } => self.under_way.push(Box::pin(async move {
+                let runs = shared.store.runs(&space, &collections, depth).await;
                 Event::Runs {
                     job,
                     runs: runs.map_err(|error| failure_of(&error)),
@@ -93,9 +97,10 @@ impl SpaceTask {
             Effect::ReadItems {
                 job,
                 collection,
+                depth,
                 spans,
             } => self.under_way.push(Box::pin(async move {
-                let items = shared.store.items(&space, &collection, &spans).await;
+                let items = shared.store.items(&space, &collection, depth, &spans).await;
                 Event::Items {
                     job,
                     items: items.map_err(|error| failure_of(&error)),

@@ -16,6 +16,7 @@ use minca_sync::message::{
 use minca_sync::negentropy::{
     FrameLimit, Initiator, InitiatorStep, Responder, ResponderStep, SortedItems, initiate,
 };
+use minca_sync::shallow::Depth;
 
 const MIB: usize = 1 << 20;
 
@@ -174,7 +175,7 @@ impl Client {
         }
         let id = self.next_request();
         let message = initiate(self.items.entry(collection.clone()).or_default()).unwrap();
-        self.send(|out| write_reconcile(out, id, &collection, &message));
+        self.send(|out| write_reconcile(out, id, &collection, Depth::Full, &message));
         self.connection.busy.insert(collection.clone(), false);
         self.connection.sessions.insert(
             id,
@@ -190,7 +191,7 @@ impl Client {
         if let Says::Message(message) = answer
             && let Some(next) = self.round(&mut session, message)
         {
-            self.send(|out| write_reconcile(out, id, &session.collection, &next));
+            self.send(|out| write_reconcile(out, id, &session.collection, Depth::Full, &next));
             self.connection.sessions.insert(id, session);
             return;
         }

@@ -12,6 +12,7 @@ use minca_sync::message::{
     Hello, Holds, Message, PushUpdate, Reconcile, Reconciled, RequestId, Says, Versions, Want,
 };
 use minca_sync::negentropy::{FrameLimit, Initiator, InitiatorStep, SortedItems, initiate};
+use minca_sync::shallow::Depth;
 use testkit::pen::{id_of, text};
 
 use super::host::Host;
@@ -23,6 +24,7 @@ const HEARTBEAT: Millis = 30_000;
 
 pub struct Client {
     pub holds: Holds,
+    depth: Depth,
     /// Local writes that are not confirmed as kept.
     pub pending: BTreeSet<ContentId>,
     pub is_synced: bool,
@@ -44,6 +46,7 @@ impl Client {
         host.join(peer, did_after(host.node, !initiates));
         Client {
             holds: Holds::All,
+            depth: Depth::Full,
             pending: BTreeSet::new(),
             is_synced: false,
             versions_sent: 0,
@@ -90,6 +93,11 @@ impl Client {
         }
     }
 
+    /// Switches to other item sets and tells the host.
+    pub fn set_depth(&mut self, depth: Depth) {
+        (self.depth, self.is_synced, self.hello_at) = (depth, false, 0);
+    }
+
     /// Talks to the host for some simulated time.
     pub fn run(&mut self, host: &mut Host, duration: Millis) {
         for _ in 0..duration / STEP {
@@ -131,6 +139,7 @@ impl Client {
         match message {
             Message::Hello(hello) => self.receive_hello(&hello),
             Message::Reconcile(round) => {
+                assert_eq!(round.depth, self.depth);
                 let items = self.items(round.collection.as_deref().unwrap());
                 self.outbox.push_back(answer(round, &items));
             }
@@ -158,6 +167,7 @@ impl Client {
     }
 
     fn receive_hello(&mut self, hello: &Hello) {
+        assert_eq!(hello.depth, Depth::Full, "the host never asks");
         let ours = self.sums();
         let names = ours.keys().chain(hello.sums.keys());
         let (level, differing): (BTreeSet<_>, BTreeSet<_>) = names
@@ -227,6 +237,17 @@ impl Client {
     fn items(&self, collection: &str) -> SortedItems {
         let versions = self.versions.values();
         let versions = versions.filter(|(_, it)| text(it, "collection") == collection);
+        let seq = |it: &Object| it.get("seq").and_then(Value::as_f64).unwrap();
+        let mut latest: HashMap<&str, f64> = HashMap::new();
+        for (_, it) in versions.clone() {
+            let latest = latest.entry(text(it, "key")).or_default();
+            *latest = latest.max(seq(it));
+        }
+        let is_current =
+            |it: &Object| it.get("body").is_some() && seq(it) >= latest[text(it, "key")];
+        let is_shallow =
+            |it: &Object| seq(it) < 1.0 || it.get("deleted").is_some() || is_current(it);
+        let versions = versions.filter(|(_, it)| self.depth == Depth::Full || is_shallow(it));
         versions.map(|(item, _)| *item).collect()
     }
 
@@ -241,6 +262,7 @@ impl Client {
             holds: self.holds.clone(),
             sums: self.sums(),
             reply,
+            depth: self.depth,
         }));
     }
 
@@ -249,6 +271,7 @@ impl Client {
             id,
             collection: Some(self.requests[&id].as_str().into()),
             message: Some(message),
+            depth: self.depth,
         }));
     }
 

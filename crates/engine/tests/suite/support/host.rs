@@ -17,6 +17,7 @@ use minca_record::json::{Object, Value};
 use minca_sync::envelope::{Envelope, Kind};
 use minca_sync::frame::Frame;
 use minca_sync::message::{Message, PushUpdate};
+use minca_sync::shallow::Depth;
 use minca_sync::who::shown_note;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -211,11 +212,8 @@ impl Host {
                 sums.retain(|name, _| hello.holds.includes(name));
                 assert_eq!(hello.sums.len(), sums.len().min(1_000));
                 for (name, said) in &hello.sums {
-                    let sum = sums.get(&**name).map(minca_sync::sum::Sum::fingerprint);
-                    assert_eq!(
-                        *said, sum,
-                        "said another sum than that of what is committed"
-                    );
+                    let committed = Depth::ALL.map(|it| sums[&**name].at(it).fingerprint());
+                    assert!(committed.map(Some).contains(said), "an uncommitted sum");
                 }
             }
             _ => {}
@@ -313,9 +311,13 @@ impl Host {
                     found: Ok(self.rows.read(&wanted)),
                 }
             }
-            Effect::ReadRuns { job, collections } => {
+            Effect::ReadRuns {
+                job,
+                collections,
+                depth,
+            } => {
                 self.runs_read += collections.len();
-                let runs = collections.iter().map(|name| self.rows.runs(name));
+                let runs = collections.iter().map(|name| self.rows.runs(name, depth));
                 Event::Runs {
                     job,
                     runs: Ok(runs.collect()),
@@ -324,9 +326,12 @@ impl Host {
             Effect::ReadItems {
                 job,
                 collection,
+                depth,
                 spans,
             } => {
-                let items = spans.iter().map(|span| self.rows.items(&collection, span));
+                let items = spans
+                    .iter()
+                    .map(|span| self.rows.items(&collection, depth, span));
                 Event::Items {
                     job,
                     items: Ok(items.collect()),

@@ -3,6 +3,7 @@
 use minca_record::did::Did;
 use minca_sync::message::{Hello, Holds, Message, Reconcile, Reconciled, Says};
 use minca_sync::negentropy::{FrameLimit, Responder, ResponderStep, SortedItems};
+use minca_sync::shallow::Depth;
 
 use testkit::pen::key;
 
@@ -23,6 +24,7 @@ pub fn hello(sums: &[(&str, Option<[u8; 16]>)], reply: bool) -> Message {
             .map(|(name, sum)| ((*name).into(), *sum))
             .collect(),
         reply,
+        depth: Depth::Full,
     })
 }
 

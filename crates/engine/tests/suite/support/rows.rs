@@ -13,7 +13,7 @@ use minca_record::json::{self, Text, Value};
 use minca_record::required::is_access_collection;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
-use minca_sync::sum::Sum;
+use minca_sync::shallow::{Depth, Sums};
 
 /// What a space's tables hold.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -144,11 +144,12 @@ impl Rows {
         found
     }
 
-    pub fn items(&self, collection: &str, span: &Span) -> Vec<Item> {
+    pub fn items(&self, collection: &str, depth: Depth, span: &Span) -> Vec<Item> {
         let mut items: Vec<Item> = self
             .versions
             .values()
             .filter(|row| row.collection == collection)
+            .filter(|row| row.sums().at(depth).count() == 1)
             .map(VersionRow::item)
             .filter(|item| span.contains(item))
             .collect();
@@ -157,11 +158,16 @@ impl Rows {
     }
 
     /// Runs of a few items each, so that there are several.
-    pub fn runs(&self, collection: &str) -> Vec<Run> {
-        let items = self.items(collection, &Span::ALL);
+    pub fn runs(&self, collection: &str, depth: Depth) -> Vec<Run> {
+        let items = self.items(collection, Depth::Full, &Span::ALL);
+        let included = self.items(collection, depth, &Span::ALL);
         let runs = items.chunks(7).map(|items| Run {
             first: items[0],
-            sum: items.iter().map(|item| &item.id).collect(),
+            sum: items
+                .iter()
+                .filter(|item| included.binary_search(item).is_ok())
+                .map(|item| &item.id)
+                .collect(),
         });
         runs.collect()
     }
@@ -192,12 +198,12 @@ impl Rows {
         self.versions.values().map(VersionRow::stored_bytes).sum()
     }
 
-    pub fn sums(&self) -> BTreeMap<String, Sum> {
-        let mut sums: BTreeMap<String, Sum> = BTreeMap::new();
+    pub fn sums(&self) -> BTreeMap<String, Sums> {
+        let mut sums: BTreeMap<String, Sums> = BTreeMap::new();
         for row in self.versions.values() {
             sums.entry(row.collection.clone())
                 .or_default()
-                .add(row.id.digest());
+                .merge(&row.sums());
         }
         sums
     }

@@ -60,6 +60,14 @@ impl ItemRuns {
         set
     }
 
+    /// Distinguishes this set from earlier ones that it replaces, each with a different `epoch`,
+    /// so that a round begun on one of those does not reuse its indices.
+    #[must_use]
+    pub fn in_epoch(mut self, epoch: u64) -> Self {
+        self.generation = epoch << 32;
+        self
+    }
+
     /// The sum of all ids.
     pub fn total(&self) -> Sum {
         self.sums.total()

@@ -67,9 +67,6 @@ impl ItemSet for ItemRuns {
     fn item(&self, index: usize) -> Result<Item, NotLoaded> {
         let (run, before) = self.sums.find(&self.runs, index);
         let start = before.count() as usize;
-        if run > 0 && index == start {
-            return Ok(self.runs[run].first);
-        }
         Ok(self.items_of(run, start)?.as_slice()[index - start])
     }
 

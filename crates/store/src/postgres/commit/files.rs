@@ -24,7 +24,7 @@ pub(super) struct Asked {
 
 impl Asked {
     /// Adds what a batch names, and what it drops where anything of the space names files.
-    pub(super) fn add(&mut self, space: &LockedSpace, batch: &Batch, known: &Known<'_>) {
+    pub(super) fn add(&mut self, space: &LockedSpace, batch: &Batch, known: &Known) {
         let named = known.naming(space.space, batch);
         let named = named.flat_map(|named| &named.files);
         self.named.extend(named.map(|file| (space.space, *file)));

@@ -6,15 +6,16 @@ use engine::rows::{Batch, VersionFiles};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hash::sha256;
-use minca_sync::sum::Sum;
+use minca_sync::item::Item;
+use minca_sync::shallow::Sums;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 
 use crate::StoreError;
-use crate::codec::sum;
+use crate::codec::{item, sums};
 use crate::failure::corrupt;
 use crate::files::TouchedFile;
-use crate::postgres::collection_name::escape;
+use crate::postgres::collection_name::{escape, unescape};
 
 /// A note's SHA-256, by which it is stored once.
 pub(super) type NoteHash = [u8; 32];
@@ -32,8 +33,8 @@ pub(super) struct Asked<'a> {
 
 /// What is there of it; what isn't is absent.
 #[derive(Default)]
-pub(super) struct Known<'a> {
-    pub(super) collections: HashMap<(i64, &'a str), (i32, Sum)>,
+pub(super) struct Known {
+    pub(super) collections: HashMap<(i64, String), (i32, Sums)>,
     pub(super) accounts: HashMap<(i64, Did), i32>,
     pub(super) notes: HashMap<(i64, NoteHash), i32>,
     pub(super) versions: HashMap<(i64, ContentId), KnownVersion>,
@@ -43,7 +44,16 @@ pub(super) struct Known<'a> {
     pub(super) files: HashMap<i64, Vec<TouchedFile>>,
 }
 
-impl Known<'_> {
+impl Known {
+    /// Adds the collection in a row of [`LOOK`], and returns its name.
+    fn add_collection(&mut self, space: i64, row: &PgRow) -> Result<String, sqlx::Error> {
+        let name = unescape(row.try_get(7)?);
+        let sums = sums(row.try_get(9)?, row.try_get(10)?, row.try_get(11)?).map_err(decoding)?;
+        self.collections
+            .insert((space, name.clone()), (row.try_get(8)?, sums));
+        Ok(name)
+    }
+
     /// The versions of a batch that name files to be kept from now on, with these.
     pub(super) fn naming<'batch>(
         &self,
@@ -65,6 +75,8 @@ pub(super) struct KnownVersion {
     pub(super) deleted: bool,
     /// Bytes of its body, if it has one.
     pub(super) body: Option<u64>,
+    /// Its collection and item, unless it is always shallow.
+    pub(super) location: Option<(String, Item)>,
 }
 
 impl<'a> Asked<'a> {
@@ -105,33 +117,35 @@ const VERSION: i32 = 3;
 const RELEASED: i32 = 4;
 
 /// Each row names what it is of by its place in the list that was asked, counted from 1.
-const LOOK: &str =
-    "SELECT 0, asked.place, c.collection::bigint, c.items, c.sum, NULL::text, NULL::boolean
+const LOOK: &str = "SELECT 0, asked.place, NULL::bigint, NULL::bigint, NULL::bigint, NULL::text, NULL::boolean,
+        c.name, c.collection, c.items, c.sum, c.shallow
     FROM unnest($1::bigint[], $2::text[]) WITH ORDINALITY AS asked (space, name, place)
     JOIN collections c ON c.space = asked.space AND sha256(c.name::bytea) = sha256(asked.name::bytea)
     UNION ALL
-    SELECT 1, asked.place, a.account, NULL, NULL, NULL, NULL
+    SELECT 1, asked.place, a.account, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
     FROM unnest($3::bigint[], $4::text[]) WITH ORDINALITY AS asked (space, did, place)
     JOIN accounts a ON a.space = asked.space AND a.did = asked.did
     UNION ALL
-    SELECT 2, asked.place, n.note, NULL, NULL, NULL, NULL
+    SELECT 2, asked.place, n.note, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
     FROM unnest($5::bigint[], $6::bytea[]) WITH ORDINALITY AS asked (space, sha256, place)
     JOIN notes n ON n.space = asked.space AND n.sha256 = asked.sha256
     UNION ALL
-    SELECT 3, asked.place, v.no, octet_length(v.body), NULL, v.key, v.deleted
+    SELECT 3, asked.place, v.no, octet_length(v.body), CASE WHEN NOT v.always_shallow THEN v.timestamp END,
+        v.key, v.deleted, c.name, c.collection, c.items, c.sum, c.shallow
     FROM unnest($7::bigint[], $8::bytea[]) WITH ORDINALITY AS asked (space, id, place)
     JOIN versions v ON v.space = asked.space AND v.id = asked.id
+    JOIN collections c ON c.space = v.space AND c.collection = v.collection
     UNION ALL
-    SELECT 4, asked.place, v.no, NULL, NULL, NULL, NULL
+    SELECT 4, asked.place, v.no, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
     FROM unnest($9::bigint[], $10::bytea[]) WITH ORDINALITY AS asked (space, id, place)
     JOIN versions v ON v.space = asked.space AND v.id = asked.id
     JOIN withheld w ON w.space = v.space AND w.version = v.no";
 
 /// Reads what is there of what was asked.
-pub(super) async fn look<'a>(
+pub(super) async fn look(
     connection: &mut PgConnection,
-    asked: &Asked<'a>,
-) -> Result<Known<'a>, sqlx::Error> {
+    asked: &Asked<'_>,
+) -> Result<Known, sqlx::Error> {
     let collections: Vec<_> = asked.collections.iter().copied().collect();
     let accounts: Vec<_> = asked.accounts.iter().collect();
     let notes: Vec<_> = asked.notes.iter().collect();
@@ -157,9 +171,8 @@ pub(super) async fn look<'a>(
     for row in &rows {
         match row.try_get(0)? {
             COLLECTION => {
-                let sum = sum(row.try_get(3)?, row.try_get(4)?).map_err(decoding)?;
-                let collection = *asked_at(&collections, row)?;
-                known.collections.insert(collection, (number(row)?, sum));
+                let (space, _) = asked_at(&collections, row)?;
+                known.add_collection(*space, row)?;
             }
             ACCOUNT => {
                 let (account, _) = asked_at(&accounts, row)?;
@@ -170,13 +183,19 @@ pub(super) async fn look<'a>(
             }
             VERSION => {
                 let body: Option<i64> = row.try_get(3)?;
+                let (space, id) = **asked_at(&versions, row)?;
+                let collection = known.add_collection(space, row)?;
+                let timestamp: Option<i64> = row.try_get(4)?;
+                let item = timestamp.map(|timestamp| item(timestamp, id.digest()));
+                let item = item.transpose().map_err(decoding)?;
                 let version = KnownVersion {
                     no: row.try_get(2)?,
                     key: row.try_get(5)?,
                     deleted: row.try_get(6)?,
                     body: body.map(i64::unsigned_abs),
+                    location: item.map(|item| (collection, item)),
                 };
-                known.versions.insert(**asked_at(&versions, row)?, version);
+                known.versions.insert((space, id), version);
             }
             RELEASED => {
                 let version = **asked_at(&released, row)?;

@@ -6,8 +6,7 @@ use engine::rows::{Batch, RecordRow, VersionRow};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hash::sha256;
-use minca_sync::item::Item;
-use minca_sync::sum::Sum;
+use minca_sync::shallow::Sums;
 
 use super::super::lease::LockedSpace;
 use super::super::runs::CollectionNumber;
@@ -15,20 +14,21 @@ use super::files;
 use super::look::{Known, NoteHash};
 use crate::BatchError;
 use crate::batch::{
-    Counted, HEAD_NOT_HELD, NO_BODY_TO_DROP, NO_STUB_TO_FILL, does_not_fit, items_by_collection,
+    Counted, HEAD_NOT_HELD, NO_BODY_TO_DROP, NO_STUB_TO_FILL, changes_by_collection, does_not_fit,
     lacks_segment,
 };
 use crate::files::ChangedFiles;
+use crate::runs::ItemSums;
 
 /// The rows that batches of different spaces write.
 #[derive(Default)]
 pub(super) struct Writes<'a> {
-    pub(super) collections: Vec<CollectionWrite<'a>>,
+    pub(super) collections: Vec<CollectionWrite>,
     pub(super) accounts: Vec<(i64, i32, Did)>,
     pub(super) notes: Vec<(i64, i32, NoteHash, &'a [u8])>,
     pub(super) versions: Vec<VersionWrite<'a>>,
-    /// The items of the versions, by collection.
-    pub(super) items: BTreeMap<CollectionNumber, Vec<Item>>,
+    /// The changes to the sums, by collection.
+    pub(super) items: BTreeMap<CollectionNumber, ItemSums>,
     pub(super) fills: Vec<FillWrite<'a>>,
     pub(super) drops: Vec<(i64, i64)>,
     pub(super) heads: Vec<HeadWrite<'a>>,
@@ -36,10 +36,10 @@ pub(super) struct Writes<'a> {
     pub(super) spaces: Vec<SpaceWrite>,
 }
 
-pub(super) struct CollectionWrite<'a> {
+pub(super) struct CollectionWrite {
     pub(super) number: CollectionNumber,
-    pub(super) name: &'a str,
-    pub(super) sum: Sum,
+    pub(super) name: String,
+    pub(super) sums: Sums,
 }
 
 pub(super) struct VersionWrite<'a> {
@@ -88,7 +88,7 @@ pub(super) fn add<'a>(
     writes: &mut Writes<'a>,
     space: &mut LockedSpace,
     batch: &'a Batch,
-    known: &Known<'a>,
+    known: &Known,
 ) -> Result<(), BatchError> {
     let mut counted = Counted::default();
     let kept = numbers_to_keep(space, batch);
@@ -134,7 +134,7 @@ fn numbers_to_keep<'a>(space: &LockedSpace, batch: &'a Batch) -> Kept<'a> {
 fn fills<'a>(
     space: i64,
     batch: &'a Batch,
-    known: &Known<'_>,
+    known: &Known,
     counted: &mut Counted,
 ) -> Result<Vec<FillWrite<'a>>, BatchError> {
     let mut fills = Vec::with_capacity(batch.fill.len());
@@ -157,7 +157,7 @@ fn fills<'a>(
 fn drops(
     space: i64,
     batch: &Batch,
-    known: &Known<'_>,
+    known: &Known,
     counted: &mut Counted,
 ) -> Result<Vec<(i64, i64)>, BatchError> {
     let mut drops = Vec::with_capacity(batch.drop_bodies.len());
@@ -177,7 +177,7 @@ fn drops(
 fn heads<'a>(
     space: i64,
     batch: &'a Batch,
-    known: &Known<'_>,
+    known: &Known,
     kept: &Kept<'_>,
 ) -> Result<Vec<HeadWrite<'a>>, BatchError> {
     let number = |record: &RecordRow, id: ContentId| {
@@ -212,7 +212,7 @@ fn heads<'a>(
 }
 
 /// The number of a version whose files a batch has kept or withholds.
-fn number(space: i64, id: ContentId, known: &Known<'_>, kept: &Kept<'_>) -> Option<i64> {
+fn number(space: i64, id: ContentId, known: &Known, kept: &Kept<'_>) -> Option<i64> {
     let held = || known.versions.get(&(space, id)).map(|held| held.no);
     let released = || known.released.get(&(space, id)).copied();
     let kept = kept.get(&id).map(|(no, _)| *no);
@@ -220,13 +220,7 @@ fn number(space: i64, id: ContentId, known: &Known<'_>, kept: &Kept<'_>) -> Opti
 }
 
 /// Adds which versions have their files withheld from now on, and which no more.
-fn withhold(
-    writes: &mut Writes<'_>,
-    space: i64,
-    batch: &Batch,
-    known: &Known<'_>,
-    kept: &Kept<'_>,
-) {
+fn withhold(writes: &mut Writes<'_>, space: i64, batch: &Batch, known: &Known, kept: &Kept<'_>) {
     let withheld = batch.withheld.iter();
     let withheld = withheld.filter_map(|id| number(space, *id, known, kept));
     let released = batch.released.iter();
@@ -239,7 +233,7 @@ fn files(
     writes: &mut Writes<'_>,
     space: &mut LockedSpace,
     batch: &Batch,
-    known: &Known<'_>,
+    known: &Known,
     kept: &Kept<'_>,
     drops: &[(i64, i64)],
 ) -> Option<i64> {
@@ -261,24 +255,26 @@ fn keep<'a>(
     writes: &mut Writes<'a>,
     space: &mut LockedSpace,
     batch: &'a Batch,
-    known: &Known<'a>,
+    known: &Known,
     kept: &Kept<'a>,
 ) {
     let mut collections: HashMap<&str, i32> = HashMap::new();
-    for (name, items) in items_by_collection(batch) {
-        let (number, mut sum) = match known.collections.get(&(space.space, name)) {
+    let number = space.space;
+    let locate = |id: &ContentId| known.versions.get(&(number, *id))?.location.as_ref();
+    for (name, items) in changes_by_collection(batch, locate) {
+        let (number, mut sums) = match known.collections.get(&(space.space, name.to_owned())) {
             Some((number, sum)) => (*number, *sum),
-            None => (next(&mut space.last_collection), Sum::EMPTY),
+            None => (next(&mut space.last_collection), Sums::default()),
         };
-        for item in &items {
-            sum.add(&item.id);
-        }
+        items.values().for_each(|change| sums.merge(change));
         collections.insert(name, number);
         let number = (space.space, number);
         writes.items.insert(number, items);
-        writes
-            .collections
-            .push(CollectionWrite { number, name, sum });
+        writes.collections.push(CollectionWrite {
+            number,
+            name: name.to_owned(),
+            sums,
+        });
     }
     let mut accounts: HashMap<Did, i32> = HashMap::new();
     let mut notes: HashMap<NoteHash, i32> = HashMap::new();

@@ -7,7 +7,7 @@ use super::super::runs;
 use super::copy::Rows;
 use super::look::column;
 use super::plan::{FillWrite, HeadWrite, SpaceWrite, VersionWrite, Writes};
-use crate::codec::to_integer;
+use crate::codec::{sum_columns, to_integer};
 use crate::postgres::collection_name::escape;
 
 /// Writes everything, in a statement for each kind of thing there is any of.
@@ -15,9 +15,11 @@ pub(super) async fn write(
     connection: &mut PgConnection,
     writes: Writes<'_>,
 ) -> Result<(), sqlx::Error> {
-    if !writes.versions.is_empty() {
+    if !writes.collections.is_empty() {
         names(connection, &writes).await?;
         runs::add(connection, writes.items).await?;
+    }
+    if !writes.versions.is_empty() {
         versions(connection, &writes.versions).await?;
     }
     if !writes.fills.is_empty() {
@@ -37,6 +39,10 @@ pub(super) async fn write(
 /// wait for a segment.
 async fn names(connection: &mut PgConnection, writes: &Writes<'_>) -> Result<(), sqlx::Error> {
     let (collections, accounts, notes) = (&writes.collections, &writes.accounts, &writes.notes);
+    let (counts, sums, shallow): (Vec<_>, Vec<_>, Vec<_>) = collections
+        .iter()
+        .map(|one| sum_columns(&one.sums))
+        .collect();
     sqlx::query(
         "WITH accounts AS (
              INSERT INTO accounts (space, account, did)
@@ -49,16 +55,17 @@ async fn names(connection: &mut PgConnection, writes: &Writes<'_>) -> Result<(),
              SELECT space, no, clock_timestamp(), in_bucket
              FROM unnest($13::bigint[], $14::bigint[], $15::boolean[]) AS v (space, no, in_bucket)
          )
-         INSERT INTO collections (space, collection, name, items, sum)
-         SELECT * FROM unnest($1::bigint[], $2::integer[], $3::text[], $4::bigint[], $5::bytea[])
+         INSERT INTO collections (space, collection, name, items, sum, shallow)
+         SELECT * FROM unnest($1::bigint[], $2::integer[], $3::text[], $4::bigint[], $5::bytea[],
+                              $16::bytea[])
          ON CONFLICT (space, collection)
-         DO UPDATE SET items = excluded.items, sum = excluded.sum",
+         DO UPDATE SET items = excluded.items, sum = excluded.sum, shallow = excluded.shallow",
     )
     .bind(column(collections, |one| one.number.0))
     .bind(column(collections, |one| one.number.1))
-    .bind(column(collections, |one| escape(one.name)))
-    .bind(column(collections, |one| to_integer(one.sum.count())))
-    .bind(column(collections, |one| one.sum.value().to_vec()))
+    .bind(column(collections, |one| escape(&one.name)))
+    .bind(counts)
+    .bind(sums)
     .bind(column(accounts, |(space, ..)| *space))
     .bind(column(accounts, |(_, number, _)| *number))
     .bind(column(accounts, |(.., did)| did.to_string()))
@@ -69,6 +76,7 @@ async fn names(connection: &mut PgConnection, writes: &Writes<'_>) -> Result<(),
     .bind(column(&writes.versions, |one| one.space))
     .bind(column(&writes.versions, |one| one.no))
     .bind(column(&writes.versions, |one| one.in_bucket))
+    .bind(shallow)
     .execute(connection)
     .await?;
     Ok(())
@@ -76,8 +84,8 @@ async fn names(connection: &mut PgConnection, writes: &Writes<'_>) -> Result<(),
 
 const VERSIONS: &str =
     "COPY versions (space, no, collection, account, note, id, timestamp, key, seq,
-    genesis, retain, deleted, envelope, body) FROM STDIN BINARY";
-const VERSION_COLUMNS: i16 = 14;
+    genesis, retain, deleted, always_shallow, envelope, body) FROM STDIN BINARY";
+const VERSION_COLUMNS: i16 = 15;
 /// Bytes of a version's row beside its pieces, about.
 const ROW_BYTES: usize = 256;
 
@@ -109,6 +117,7 @@ async fn versions(
             .optional(row.genesis.as_ref().map(|id| id.digest().as_slice()))
             .boolean(row.retain)
             .boolean(row.deleted)
+            .boolean(row.is_always_shallow())
             .value(&row.envelope)
             .optional(row.body.as_deref());
     }

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use engine::rows::VersionRow;
+use engine::rows::{Batch, VersionRow};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hash::sha256;
+use minca_sync::item::Item;
 use sqlx::SqliteConnection;
 
 use super::super::arrays::ids_json;
@@ -13,7 +14,7 @@ use super::super::rows::write_rows;
 use super::names::{NoteHash, number};
 use super::{Failure, constraint_is, does_not_fit};
 use crate::batch::{Counted, HELD_ALREADY, NO_BODY_TO_DROP, NO_STUB_TO_FILL};
-use crate::codec::{count, to_integer};
+use crate::codec::{count, item, to_integer};
 
 /// The numbers that rows are written with.
 pub(super) struct Numbers<'a> {
@@ -55,7 +56,7 @@ pub(super) async fn keep(
     write_rows(
         connection,
         "INSERT INTO versions (no, space, id, collection, timestamp, key, seq, genesis,
-                               account, retain, deleted, note, envelope, body) ",
+                               account, retain, deleted, always_shallow, note, envelope, body) ",
         &rows,
         |columns, row| {
             let version = row.version;
@@ -72,6 +73,7 @@ pub(super) async fn keep(
                 .push_bind(row.account)
                 .push_bind(version.retain)
                 .push_bind(version.deleted)
+                .push_bind(version.is_always_shallow())
                 .push_bind(row.note)
                 .push_bind(version.envelope.clone())
                 .push_bind(version.body.clone());
@@ -219,4 +221,29 @@ pub(super) async fn drop_bodies(
     .execute(&mut *connection)
     .await?;
     Ok(())
+}
+
+pub(in crate::sqlite) const LOCATE: &str = "SELECT c.name, v.timestamp, v.id
+    FROM json_each(?2) AS asked
+    CROSS JOIN versions v ON v.space = ?1 AND v.id = unhex(asked.value)
+    CROSS JOIN collections c ON c.space = v.space AND c.collection = v.collection
+    WHERE NOT v.always_shallow";
+
+/// The collection and item of each stored version that a batch moves into or out of a shallow set.
+pub(super) async fn locate_body_changes(
+    connection: &mut SqliteConnection,
+    space: i64,
+    batch: &Batch,
+) -> Result<HashMap<ContentId, (String, Item)>, Failure> {
+    if batch.body_changes().next().is_none() {
+        return Ok(HashMap::new());
+    }
+    let ids = ids_json(batch.body_changes().map(|(id, _)| id));
+    let query = sqlx::query_as(LOCATE).bind(space).bind(ids);
+    let rows: Vec<(String, i64, Vec<u8>)> = query.fetch_all(connection).await?;
+    let located = rows.into_iter().map(|(collection, timestamp, id)| {
+        let item = item(timestamp, &id)?;
+        Ok((ContentId::from_digest(item.id), (collection, item)))
+    });
+    located.collect()
 }

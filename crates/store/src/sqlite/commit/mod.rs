@@ -13,6 +13,8 @@ mod names;
 mod tests;
 pub(super) mod waiting;
 
+use std::collections::HashMap;
+
 use engine::rows::Batch;
 use minca_record::content_id::ContentId;
 use sqlx::{Connection, SqliteConnection, SqlitePool};
@@ -124,15 +126,27 @@ async fn write(
     }
     batch::refuse_malformed(batch).map_err(Failure::Batch)?;
 
+    let located = keep::locate_body_changes(connection, space, batch).await?;
+    let changes = batch::changes_by_collection(batch, |id| located.get(id));
+    let collections = names::add_to_collections(connection, space, &changes).await?;
     let mut counted = Counted::default();
     if !batch.keep.is_empty() {
-        keep(connection, space, batch, &mut counted).await?;
+        keep(connection, space, batch, &collections, &mut counted).await?;
     }
     if !batch.fill.is_empty() {
         keep::fill(connection, space, &batch.fill, &mut counted).await?;
     }
     if !batch.drop_bodies.is_empty() {
         keep::drop_bodies(connection, space, &batch.drop_bodies, &mut counted).await?;
+    }
+    for (name, items) in &changes {
+        runs::add(
+            connection,
+            space,
+            names::number(&collections, *name)?,
+            items,
+        )
+        .await?;
     }
     waiting::write(connection, space, &batch.waiting).await?;
     if !batch.records.is_empty() {
@@ -165,34 +179,29 @@ async fn write(
     count(connection, space, &counted, batch).await
 }
 
-/// Writes the versions to keep, with all that sums them but the space's counters.
+/// Writes the versions to keep, with their accounts and notes.
 async fn keep(
     connection: &mut SqliteConnection,
     space: i64,
     batch: &Batch,
+    collections: &HashMap<String, i64>,
     counted: &mut Counted,
 ) -> Result<(), Failure> {
-    let items = batch::items_by_collection(batch);
     for row in &batch.keep {
         counted.bytes_in += row.stored_bytes();
         counted.versions += 1;
     }
-    let collections = names::add_to_collections(connection, space, &items).await?;
     let accounts = names::accounts(connection, space, &batch.keep).await?;
     let notes = names::notes(connection, space, &batch.keep).await?;
     let numbers = keep::Numbers {
         space,
-        collections: &collections,
+        collections,
         accounts: &accounts,
         notes: &notes,
     };
     keep::keep(connection, &numbers, &batch.keep).await?;
     if !batch.in_bucket.is_empty() {
         keep::mark_in_bucket(connection, space, &batch.in_bucket).await?;
-    }
-    for (name, items) in items {
-        let collection = names::number(&collections, name)?;
-        runs::add(connection, space, collection, items).await?;
     }
     Ok(())
 }

@@ -8,16 +8,16 @@ use std::hash::Hash;
 use engine::rows::VersionRow;
 use minca_record::did::Did;
 use minca_record::hash::sha256;
-use minca_sync::item::Item;
-use minca_sync::sum::Sum;
+use minca_sync::shallow::Sums;
 use sqlx::SqliteConnection;
 
 use super::super::arrays::{blobs_json, texts_json};
 use super::super::rows::write_rows;
 use super::Failure;
 use crate::StoreError;
-use crate::codec::{sum, to_integer};
+use crate::codec::{self, sum_columns};
 use crate::failure::corrupt;
+use crate::runs::ItemSums;
 
 /// A note's SHA-256, by which it is stored once.
 pub(super) type NoteHash = [u8; 32];
@@ -32,14 +32,17 @@ where
     number.ok_or_else(|| corrupt("a name was given no number"))
 }
 
-/// Adds items to their collections' sums; the collections' numbers.
+/// Name, number, `items`, `sum` and `shallow`.
+type CollectionColumns = (String, i64, i64, Vec<u8>, Vec<u8>);
+
+/// Applies changes to their collections' sums; the collections' numbers.
 pub(super) async fn add_to_collections(
     connection: &mut SqliteConnection,
     space: i64,
-    items: &BTreeMap<&str, Vec<Item>>,
+    items: &BTreeMap<&str, ItemSums>,
 ) -> Result<HashMap<String, i64>, Failure> {
-    let known: Vec<(String, i64, i64, Vec<u8>)> = sqlx::query_as(
-        "SELECT c.name, c.collection, c.items, c.sum
+    let known: Vec<CollectionColumns> = sqlx::query_as(
+        "SELECT c.name, c.collection, c.items, c.sum, c.shallow
          FROM json_each(?2) AS asked
          CROSS JOIN collections c ON c.space = ?1 AND c.name = asked.value",
     )
@@ -47,9 +50,9 @@ pub(super) async fn add_to_collections(
     .bind(texts_json(items.keys()))
     .fetch_all(&mut *connection)
     .await?;
-    let mut sums: HashMap<&str, (i64, Sum)> = HashMap::new();
-    for (name, collection, items, value) in &known {
-        sums.insert(name, (*collection, sum(*items, value)?));
+    let mut sums: HashMap<&str, (i64, Sums)> = HashMap::new();
+    for (name, collection, items, value, shallow) in &known {
+        sums.insert(name, (*collection, codec::sums(*items, value, shallow)?));
     }
     let mut last = 0;
     if sums.len() < items.len() {
@@ -65,27 +68,27 @@ pub(super) async fn add_to_collections(
     for (name, items) in items {
         let (collection, mut sum) = sums.get(name).copied().unwrap_or_else(|| {
             last += 1;
-            (last, Sum::EMPTY)
+            (last, Sums::default())
         });
-        for item in items {
-            sum.add(&item.id);
-        }
+        items.values().for_each(|change| sum.merge(change));
         rows.push((*name, collection, sum));
     }
     write_rows(
         connection,
-        "INSERT INTO collections (space, collection, name, items, sum) ",
+        "INSERT INTO collections (space, collection, name, items, sum, shallow) ",
         &rows,
-        |columns, (name, collection, sum)| {
+        |columns, (name, collection, sums)| {
+            let (items, sum, shallow) = sum_columns(sums);
             columns
                 .push_bind(space)
                 .push_bind(*collection)
                 .push_bind((*name).to_owned())
-                .push_bind(to_integer(sum.count()))
-                .push_bind(sum.value().to_vec());
+                .push_bind(items)
+                .push_bind(sum)
+                .push_bind(shallow);
         },
         " ON CONFLICT (space, collection)
-          DO UPDATE SET items = excluded.items, sum = excluded.sum",
+          DO UPDATE SET items = excluded.items, sum = excluded.sum, shallow = excluded.shallow",
     )
     .await?;
     let numbers = rows

@@ -10,6 +10,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::item::Item;
 use minca_sync::run::{RUN_ITEMS, Run, Span};
+use minca_sync::shallow::{Depth, Sums};
 use minca_sync::sum::Sum;
 use store::{SpaceBatch, Store};
 
@@ -52,6 +53,15 @@ pub(crate) fn stub(number: u64) -> VersionRow {
     VersionRow {
         body: None,
         ..version(number)
+    }
+}
+
+/// Makes a version an edit, which is in the shallow set only while it has its body.
+pub(crate) fn as_edit(row: VersionRow) -> VersionRow {
+    VersionRow {
+        seq: 1,
+        genesis: Some(ContentId::of(row.key.as_bytes())),
+        ..row
     }
 }
 
@@ -166,11 +176,12 @@ impl Model {
             .collect()
     }
 
-    fn items(&self, collection: &str) -> BTreeSet<Item> {
+    fn items(&self, collection: &str, depth: Depth) -> BTreeSet<Item> {
         let rows = self
             .versions
             .values()
-            .filter(|row| row.collection == collection);
+            .filter(|row| row.collection == collection)
+            .filter(|row| depth == Depth::Full || row.is_whole() || row.seq == 0 || row.retain);
         rows.map(VersionRow::item).collect()
     }
 
@@ -180,8 +191,10 @@ impl Model {
         self.check_sums(store, space).await;
         self.check_waiting(store, space).await;
         for collection in self.collections() {
-            self.check_items(store, space, collection).await;
-            self.check_runs(store, space, collection).await;
+            for depth in Depth::ALL {
+                self.check_items(store, space, collection, depth).await;
+                self.check_runs(store, space, collection, depth).await;
+            }
         }
         self.check_versions(store, space).await;
         self.files.check(store, space).await;
@@ -209,45 +222,69 @@ impl Model {
 
     async fn check_sums(&self, store: &dyn Store, space: ContentId) {
         let opened = store.open(&space).await.unwrap().unwrap();
-        let found: BTreeMap<String, Sum> = opened.sums.iter().cloned().collect();
+        let found: BTreeMap<String, Sums> = opened.sums.iter().cloned().collect();
         assert_eq!(found.len(), opened.sums.len());
         let mut expected = BTreeMap::new();
         for collection in self.collections() {
-            let items = self.items(collection);
-            let sum: Sum = items.iter().map(|item| &item.id).collect();
-            expected.insert(collection.to_owned(), sum);
+            let [full, shallow] = Depth::ALL.map(|depth| {
+                self.items(collection, depth)
+                    .iter()
+                    .map(|item| &item.id)
+                    .collect()
+            });
+            expected.insert(collection.to_owned(), Sums::new(full, shallow));
         }
         assert_eq!(found, expected);
     }
 
     /// The items of each run, and all of them.
-    async fn check_items(&self, store: &dyn Store, space: ContentId, collection: &str) {
+    async fn check_items(
+        &self,
+        store: &dyn Store,
+        space: ContentId,
+        collection: &str,
+        depth: Depth,
+    ) {
         let runs = runs_of(store, space, collection).await;
         let firsts: Vec<Item> = runs.iter().skip(1).map(|run| run.first).collect();
         let froms = std::iter::once(None).chain(firsts.iter().copied().map(Some));
         let tos = firsts.iter().copied().map(Some).chain([None]);
         let spans = froms.zip(tos).map(|(from, to)| Span { from, to });
         let spans: Vec<Span> = spans.chain([Span::ALL]).collect();
-        let found = store.items(&space, collection, &spans).await.unwrap();
+        let found = store
+            .items(&space, collection, depth, &spans)
+            .await
+            .unwrap();
         assert_eq!(found.len(), spans.len());
         for (span, found) in spans.iter().zip(found) {
-            let expected = self.items(collection).into_iter();
+            let expected = self.items(collection, depth).into_iter();
             let expected: Vec<Item> = expected.filter(|item| span.contains(item)).collect();
             assert!(found == expected, "items of {collection} differ");
         }
     }
 
-    async fn check_runs(&self, store: &dyn Store, space: ContentId, collection: &str) {
-        let runs = runs_of(store, space, collection).await;
+    async fn check_runs(
+        &self,
+        store: &dyn Store,
+        space: ContentId,
+        collection: &str,
+        depth: Depth,
+    ) {
+        let runs = store
+            .runs(&space, &[collection.to_owned()], depth)
+            .await
+            .unwrap()
+            .remove(0);
         assert!(runs.windows(2).all(|pair| pair[0].first < pair[1].first));
         let mut sums = vec![Sum::EMPTY; runs.len()];
-        for item in self.items(collection) {
+        for item in self.items(collection, depth) {
             let begun = runs.iter().filter(|run| run.first <= item).count();
             sums[begun.saturating_sub(1)].add(&item.id);
         }
         for (run, sum) in runs.iter().zip(sums) {
             assert_eq!(run.sum, sum);
-            assert!(run.sum.count() >= 1 && run.sum.count() <= RUN_ITEMS as u64);
+            assert!(run.sum.count() >= 1 || depth == Depth::Shallow);
+            assert!(run.sum.count() <= RUN_ITEMS as u64);
         }
     }
 
@@ -282,7 +319,7 @@ impl Model {
 /// A collection's runs.
 pub(crate) async fn runs_of(store: &dyn Store, space: ContentId, collection: &str) -> Vec<Run> {
     let collections = [collection.to_owned()];
-    let mut runs = store.runs(&space, &collections).await.unwrap();
+    let mut runs = store.runs(&space, &collections, Depth::Full).await.unwrap();
     assert_eq!(runs.len(), 1);
     runs.remove(0)
 }

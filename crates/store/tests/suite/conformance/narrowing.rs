@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use engine::rows::{Batch, Takes, VersionRow};
 use minca_record::content_id::ContentId;
+use minca_sync::shallow::Depth;
 use store::{Lease, Replacement, Suspended};
 
 use super::files::naming;
 use super::files_model::file;
 use super::hosting::{account_of, ask, ask_no_more, asked, attached};
-use super::model::{Model, commit, keeping, version};
+use super::model::{Model, as_edit, commit, keeping, version};
 use super::{Database, new_space, space};
 
 /// Records of `notes`, enough for several steps.
@@ -48,6 +49,10 @@ async fn carry_space_with_others(store: &dyn Database, kept_until: u64) -> (Leas
     for batch in [
         keeping((0..OTHERS).map(version).collect()),
         edits,
+        keeping(vec![VersionRow {
+            timestamp: 0,
+            ..as_edit(version(OTHERS + 3))
+        }]),
         naming(OTHERS + 2, &[file(1)]),
         keeping((10_000..10_003).map(of_system).collect()),
     ] {
@@ -94,6 +99,12 @@ pub(crate) async fn what_a_space_is_held_for_no_more_is_removed_once_it_need_not
     let mut steps = 1;
     while !store.narrow(&lease, &held, 300).await.unwrap() {
         steps += 1;
+        let sums = BTreeMap::from_iter(store.open(&held).await.unwrap().unwrap().sums)["notes"];
+        assert_eq!(
+            sums.at(Depth::Shallow),
+            sums.at(Depth::Full),
+            "no remaining edit is a stub"
+        );
     }
     assert!(steps > 1, "one space keeps no other waiting for long");
     let (kept, gone): (Versions, Versions) = std::mem::take(&mut model.versions)

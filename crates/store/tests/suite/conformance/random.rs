@@ -5,6 +5,7 @@ use std::sync::Arc;
 use engine::rows::{Batch, RecordRow, VersionRow};
 use minca_record::content_id::ContentId;
 use minca_sync::run::RUN_ITEMS;
+use minca_sync::shallow::Depth;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use store::{SpaceBatch, Store};
@@ -170,7 +171,11 @@ pub(crate) async fn readers_see_whole_commits_and_only_those(store: &dyn Store) 
         let mut seen = 0;
         while seen < ROUNDS * EACH {
             let opened = store.open(&held).await.unwrap().unwrap();
-            let counts: Vec<u64> = opened.sums.iter().map(|(_, sum)| sum.count()).collect();
+            let counts: Vec<u64> = opened
+                .sums
+                .iter()
+                .map(|(_, sum)| sum.at(Depth::Full).count())
+                .collect();
             let count: u64 = counts.iter().sum();
             assert!(count >= seen && count.is_multiple_of(EACH), "{counts:?}");
             assert!(counts.iter().all(|some| some * 2 == count), "{counts:?}");

@@ -3,6 +3,7 @@
 use engine::rows::{RecordRow, VersionRow, Wanted};
 use minca_sync::item::Item;
 use minca_sync::run::Span;
+use minca_sync::shallow::Depth;
 use store::Store;
 
 use super::model::{commit, head, keeping, runs_of, stored, stub, version};
@@ -26,7 +27,10 @@ pub(crate) async fn what_is_not_held_is_absent(store: &dyn Store) {
             Default::default()
         );
         assert_eq!(
-            store.items(&asked, "notes", &[Span::ALL]).await.unwrap(),
+            store
+                .items(&asked, "notes", Depth::Full, &[Span::ALL])
+                .await
+                .unwrap(),
             [[]]
         );
         assert_eq!(runs_of(store, asked, "notes").await, []);
@@ -160,7 +164,10 @@ pub(crate) async fn items_come_by_spans_in_syncs_order(store: &dyn Store) {
         .clone()
         .flat_map(|from| ends.clone().map(move |to| Span { from, to }));
     let spans: Vec<Span> = spans.collect();
-    let found = store.items(&held, "notes", &spans).await.unwrap();
+    let found = store
+        .items(&held, "notes", Depth::Full, &spans)
+        .await
+        .unwrap();
     assert_eq!(found.len(), spans.len());
     for (span, found) in spans.iter().zip(found) {
         let expected: Vec<Item> = all
@@ -170,7 +177,10 @@ pub(crate) async fn items_come_by_spans_in_syncs_order(store: &dyn Store) {
             .collect();
         assert!(found == expected, "{span:?}");
     }
-    assert_eq!(store.items(&held, "notes", &[]).await.unwrap(), [[]; 0]);
+    assert_eq!(
+        store.items(&held, "notes", Depth::Full, &[]).await.unwrap(),
+        [[]; 0]
+    );
 }
 
 pub(crate) async fn runs_come_by_collection_in_the_order_asked(store: &dyn Store) {
@@ -182,12 +192,12 @@ pub(crate) async fn runs_come_by_collection_in_the_order_asked(store: &dyn Store
     let rows = vec![of("b", 1), of("a", 2), of("a", 3), of("c", 4)];
     commit(store, &lease, held, keeping(rows)).await;
     let asked = ["c", "none", "a", "b"].map(str::to_owned);
-    let runs = store.runs(&held, &asked).await.unwrap();
+    let runs = store.runs(&held, &asked, Depth::Full).await.unwrap();
     let counts = runs
         .iter()
         .map(|runs| runs.iter().map(|run| run.sum.count()).sum());
     assert_eq!(counts.collect::<Vec<u64>>(), [1, 0, 2, 1]);
-    assert_eq!(store.runs(&held, &[]).await.unwrap(), [[]; 0]);
+    assert_eq!(store.runs(&held, &[], Depth::Full).await.unwrap(), [[]; 0]);
 }
 
 pub(crate) async fn opening_gives_the_access_versions_whole(store: &dyn Store) {

@@ -12,7 +12,9 @@ use store::{Lease, NewSpace, SegmentRow, StoreError, TakeLease};
 
 use super::{Meddler, batch_for, migrated, opened};
 use crate::conformance::files_model::{file, names};
-use crate::conformance::model::{Model, commit, did, keeping, stub, version, waiting_writes};
+use crate::conformance::model::{
+    Model, as_edit, commit, did, keeping, stub, version, waiting_writes,
+};
 use crate::conformance::{AN_HOUR, Database, carry, holder, lease_for, new_space, space};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::{Cut, Proxy};
@@ -166,7 +168,13 @@ async fn prepare_commit(store: &dyn Database, held: u64) -> Commit {
         let batch = Batch {
             files: vec![names(version(1).id, &[file(1), file(2)])],
             waiting: waiting_writes(0, 2),
-            ..keeping([version(1), stub(2)].into_iter().chain(held).collect())
+            ..keeping(
+                [version(1), stub(2)]
+                    .map(as_edit)
+                    .into_iter()
+                    .chain(held)
+                    .collect(),
+            )
         };
         model.apply(&batch);
         commit(store, &taken, space, batch).await;

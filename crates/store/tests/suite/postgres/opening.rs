@@ -1,5 +1,6 @@
 //! Which databases are opened and which are refused.
 
+use minca_sync::shallow::Depth;
 use store::postgres::{Migrated, OpenError, PostgresOptions, migrate};
 use store::{PostgresReader, PostgresStore, StoreError};
 
@@ -23,7 +24,10 @@ async fn a_store_opened_again_holds_the_same() {
     let mut model = Model::default();
     model.apply(&batch);
     commit(&*store, &lease, held, batch).await;
-    let runs = store.runs(&held, &["notes".to_owned()]).await.unwrap();
+    let runs = store
+        .runs(&held, &["notes".to_owned()], Depth::Full)
+        .await
+        .unwrap();
     store.close().await;
     let answer = store.host_fact("did").await.unwrap_err();
     assert_eq!(
@@ -33,7 +37,10 @@ async fn a_store_opened_again_holds_the_same() {
 
     let store = opened(&options(&server)).await;
     assert_eq!(
-        store.runs(&held, &["notes".to_owned()]).await.unwrap(),
+        store
+            .runs(&held, &["notes".to_owned()], Depth::Full)
+            .await
+            .unwrap(),
         runs
     );
     model.check(&*store, held).await;

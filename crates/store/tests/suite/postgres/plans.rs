@@ -13,6 +13,7 @@ use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, NamedFile};
 use minca_sync::item::Item;
 use minca_sync::run::Span;
+use minca_sync::shallow::Depth;
 use sqlx::Row;
 use store::postgres::{PostgresOptions, migrate};
 use store::{
@@ -69,8 +70,13 @@ async fn take_every_step(store: &dyn Store, held: ContentId, lease: &Lease, from
         to: Some(at(to)),
     };
     let spans = [span(from, from + count), span(from + 2, from + 5)];
-    store.items(&held, "notes", &spans).await.unwrap();
-    store.runs(&held, &["notes".to_owned()]).await.unwrap();
+    for depth in Depth::ALL {
+        store.items(&held, "notes", depth, &spans).await.unwrap();
+    }
+    store
+        .runs(&held, &["notes".to_owned()], Depth::Full)
+        .await
+        .unwrap();
     store.versions(&held, &ids, 1_000).await.unwrap();
     store.spaces_to_segment(lease.shard, 10).await.unwrap();
     store.behind(&[lease.shard], 10).await.unwrap();

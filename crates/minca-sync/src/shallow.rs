@@ -1,0 +1,84 @@
+//! Shallow sets: a collection without the stubs of intermediate versions (05 §5.1).
+
+use minca_record::json::{Object, Value};
+
+use crate::sum::Sum;
+
+/// Which of a collection's two item sets is compared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Depth {
+    /// Every stored version.
+    #[default]
+    Full,
+    /// Versions stored with their body, and those that are [always shallow](is_always_shallow).
+    Shallow,
+}
+
+impl Depth {
+    /// Both depths.
+    pub const ALL: [Self; 2] = [Self::Full, Self::Shallow];
+
+    /// The depth that a `hello` or `reconcile` asks for.
+    pub(crate) fn read(message: &Object) -> Self {
+        match message.get("shallow").and_then(Value::as_bool) {
+            Some(true) => Self::Shallow,
+            _ => Self::Full,
+        }
+    }
+}
+
+/// Whether a version is in the shallow set even without a body: a first version, a retained
+/// version, a delete, or a version at a line's key (05 §5.1, 09 §7).
+pub fn is_always_shallow(key: &str, seq: u64, retain: bool, deleted: bool) -> bool {
+    let is_base32 = |byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7');
+    let is_hash = |text: &str| text.len() == 26 && text.bytes().all(is_base32);
+    let is_line = |(owner, name)| is_hash(owner) && is_hash(name);
+    seq == 0 || retain || deleted || key.split_once(".line:").is_some_and(is_line)
+}
+
+/// The sums of some versions at both depths, or a change to such sums.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sums {
+    full: Sum,
+    shallow: Sum,
+}
+
+impl Sums {
+    /// The sums of a full set and of its shallow subset.
+    pub fn new(full: Sum, shallow: Sum) -> Self {
+        Self { full, shallow }
+    }
+
+    /// The sums of a single version.
+    pub fn of_version(id: &[u8; 32], is_shallow: bool) -> Self {
+        let sum = Sum::from_parts(*id, 1);
+        Self::new(sum, if is_shallow { sum } else { Sum::EMPTY })
+    }
+
+    /// The change when a stored version that is not always shallow gains or loses its body.
+    pub fn of_body_change(id: &[u8; 32], has_body: bool) -> Self {
+        let mut change = Self::of_version(id, has_body);
+        change.subtract(&Self::of_version(id, !has_body));
+        change
+    }
+
+    /// The sum at one depth.
+    pub fn at(&self, depth: Depth) -> Sum {
+        match depth {
+            Depth::Full => self.full,
+            Depth::Shallow => self.shallow,
+        }
+    }
+
+    /// Adds other versions, or applies a change.
+    pub fn merge(&mut self, other: &Self) {
+        self.full.merge(&other.full);
+        self.shallow.merge(&other.shallow);
+    }
+
+    /// Reverses [`merge`](Self::merge).
+    pub fn subtract(&mut self, other: &Self) {
+        self.full.subtract(&other.full);
+        self.shallow.subtract(&other.shallow);
+    }
+}
