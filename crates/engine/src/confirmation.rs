@@ -43,7 +43,7 @@ pub(crate) struct Unconfirmed {
 impl Unconfirmed {
     /// Records a discarded version.
     pub(crate) fn discard(&mut self, id: ContentId, collection: &str) {
-        if !self.is_full() && collection.len() <= MAX_NAME_BYTES {
+        if !self.is_full() {
             self.discarded.insert(id, collection);
         }
     }

@@ -14,6 +14,8 @@ use crate::peer::Peer;
 /// Delays and rate limits count a hello once more for every this many collections, which bounds
 /// hello traffic in bytes.
 const COLLECTIONS_PER_WEIGHT: usize = 50;
+/// The same for bytes of collection names, if that gives more.
+const NAME_BYTES_PER_WEIGHT: usize = 16 << 10;
 
 /// Hellos sent to a new peer, at most, when the collections do not fit in one.
 const MAX_PAGES: usize = 32;
@@ -87,7 +89,10 @@ impl Peer {
 
 impl Engine {
     fn hello_weight(&self) -> u64 {
-        1 + (self.collections.len().min(MAX_HELLO_COLLECTIONS) / COLLECTIONS_PER_WEIGHT) as u64
+        let count = self.collections.len();
+        let listed = count.min(MAX_HELLO_COLLECTIONS);
+        let name_bytes = self.collections.name_bytes() / count.max(1) * listed;
+        1 + (listed / COLLECTIONS_PER_WEIGHT).max(name_bytes / NAME_BYTES_PER_WEIGHT) as u64
     }
 
     /// How long commits are coalesced before a hello announces them.

@@ -120,3 +120,23 @@ fn hellos_are_a_small_part_of_an_upload_to_thousands_of_collections() {
     let bytes: usize = sent.filter(is_hello).map(Vec::len).sum();
     assert!(bytes as u64 * 10 < host.rows.bytes(), "{bytes} bytes");
 }
+
+#[test]
+fn long_collection_names_lower_the_hello_rate() {
+    let (mut host, mut pen) = host_and_pen(EngineConfig::default());
+    let collection = &"a".repeat(200_000);
+    host.push(
+        1,
+        &pen.write(&Draft {
+            collection,
+            ..Draft::first("a", "x")
+        }),
+    );
+    host.settle();
+    host.join(2, did_after(host.node, false));
+    for _ in 0..100 {
+        host.hear_sync(2, hello(&[], false));
+        host.take_sent(2);
+    }
+    assert!(host.limited("hellos") > 0);
+}

@@ -180,9 +180,13 @@ fn what_a_space_says_it_takes_is_about_what_it_takes() {
         let names = (0..1_000).map(|n| format!("{n:0length$}").into_boxed_str());
         let names: BTreeSet<Box<str>> = names.collect();
         kept.push(compare("names of collections", 50, || {
-            let mut host = open();
+            let config = engine::EngineConfig {
+                hellos_per_minute: 1,
+                ..Default::default()
+            };
+            let mut host = Host::with(node, &constitution, config);
             host.join(2, did_after(node, true));
-            for _ in 0..31 {
+            for _ in 0..2 {
                 let sums = names.iter().map(|name| (name.clone(), Some([7; 16])));
                 let hello = Hello {
                     holds: Holds::Only(names.clone()),
