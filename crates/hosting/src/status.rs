@@ -38,13 +38,13 @@ pub struct Status {
     pub quota: Option<u64>,
     /// Set while its spaces are at or over the quota.
     pub full: Option<QuotaNotice>,
-    /// For a private space's own subscription: the current read key in the host's history (08 §2).
+    /// For a private space's own subscription: the current read key in the host's history (08 §7).
     pub read_key: Option<Did>,
     /// The balance, at a host that takes payments.
     pub fund: Option<Fund>,
 }
 
-/// The `full` member of a status (08 §1). Times are in seconds since 1970.
+/// The `full` member of a status (08 §17.1). Times are in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaNotice {
     /// When the quota was reached.

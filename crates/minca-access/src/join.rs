@@ -36,7 +36,7 @@ pub(crate) fn signed_text(space: ContentId, did: &Text) -> String {
 }
 
 /// The key in `invite` of an assignment of `did`, if there is one and it
-/// signed. Members but `key` and `signature` are ignored. [ours]
+/// signed. Members but `key` and `signature` are ignored.
 pub(crate) fn read(
     body: &Object,
     space: ContentId,

@@ -17,7 +17,7 @@ pub const MAX_KEEPER_NAME: usize = 80;
 /// The greatest `copies`.
 pub const MAX_COPIES: u8 = 16;
 
-/// Reads `keepers` and `copies`. Other members of a keeper are ignored. [ours]
+/// Reads `keepers` and `copies`. Other members of a keeper are ignored.
 pub(crate) fn read(body: &Object) -> Result<Kind, NoEvent> {
     let list = body.get("keepers").and_then(Value::as_array);
     let list = list.filter(|list| list.len() <= MAX_KEEPERS);

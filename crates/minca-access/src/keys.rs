@@ -90,7 +90,7 @@ pub fn box_for(to: &Did, key_id: &str, by: &Did) -> String {
 }
 
 /// The text as it is hashed: a lone surrogate, which has no UTF-8, becomes
-/// U+FFFD, as it does in the encoder of a browser. [ours]
+/// U+FFFD, as it does in the encoder of a browser.
 pub(crate) fn in_utf8(text: &Text) -> String {
     match text.as_str() {
         Some(text) => text.to_owned(),

@@ -47,7 +47,6 @@ pub fn member_key_of<'a>(
 }
 
 /// The valid point a version publishes. Other members of its body are ignored.
-/// [ours]
 fn published(checked: &Checked) -> Option<AgreementPublic> {
     let version = &checked.version;
     if version.deleted() {

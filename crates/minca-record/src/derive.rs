@@ -22,9 +22,7 @@ const SPACE_INVITE: &str = "minca/space-invite/v1";
 const INVITE_LINK_SECRET: &str = "minca/invite-link/v1|secret";
 const INVITE_LINK_SEAL: &str = "minca/invite-link/v1|seal";
 const INVITE_TOPIC: &str = "minca/invite-topic/v1|";
-/// Ours: part 01's own label isn't known (01 §11.1).
 const ACCOUNT_KEY: &str = "minca/account-key/v1";
-/// Ours, as [`ACCOUNT_KEY`].
 const LOCAL_KEY: &str = "minca/local-key/v1";
 
 /// HKDF-SHA256 of `ikm` with an empty salt, `label` its info (01 §1).

@@ -318,7 +318,7 @@ fn a_key_whose_change_is_struck_gives_way_to_the_one_before_it() {
 #[test]
 fn a_read_key_the_history_knows_nothing_of_stays_until_it_does() {
     let (mut host, mut founder, _) = private_host_and_pens();
-    // A pass said it before the change came (04 §13.3).
+    // The operator supplied the key before the change arrived (08 §10.3).
     host.rows.read_key = Some(key(52).did());
     host.restart(key(900).did(), EngineConfig::default());
     host.join(1, founder.did);

@@ -42,7 +42,7 @@ impl Object {
     }
 
     /// Adds to `out` the canonical form of the object as it would be without the members called
-    /// `names`: the signed part of a version (02 §3.2) or of a note (01 §7.2).
+    /// `names`: the signed part of a version (02 §3.2) or of a note (01 §7.1).
     pub fn write_canonical_without(&self, names: &[&str], out: &mut Vec<u8>) {
         out.push(b'{');
         let mut first = true;

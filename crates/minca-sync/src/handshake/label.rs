@@ -4,8 +4,7 @@ use minca_record::did::Did;
 
 use super::Nonce;
 
-/// The label: the earlier protocol's, renamed. The first thing to change if
-/// no handshake with other software succeeds (04 §13).
+/// The prefix of both signed handshake strings (04 §6.1).
 pub const PEER_LABEL: &str = "minca-peer/v3";
 
 /// H: what a hello's `sig` and `read` are over. `space` is the id in the
