@@ -62,7 +62,10 @@ impl Engine {
             self.send(id, |out| write_unreadable(out, reconcile.id));
             return;
         };
-        if may_have_writes && self.taking.may_discard(&collection) {
+        let peer = self.peers.get(&id);
+        let sent_oversized =
+            peer.is_some_and(|peer| self.oversized_senders.get(&peer.did).is_some());
+        if may_have_writes && (sent_oversized || self.taking.may_discard(&collection)) {
             self.compared(id, bytes);
             return self.reverse_session(id, reconcile.id, collection);
         }

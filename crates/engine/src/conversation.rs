@@ -177,7 +177,7 @@ impl Engine {
             PeerMessage::Sync(Message::Versions(message)) => {
                 let versions = match (message.id, self.peers.get_mut(&id)) {
                     (Some(request), Some(peer)) => {
-                        peer.wants.answered(request, message.versions, now)
+                        peer.wants.answered(request, message.versions, bytes, now)
                     }
                     _ => message.versions,
                 };
@@ -202,7 +202,10 @@ impl Engine {
             }
             PeerMessage::Who(payload) => self.who_came(id, payload, now),
             // These were dealt with as they came.
-            PeerMessage::Malformed | PeerMessage::Live | PeerMessage::Ignored => {}
+            PeerMessage::Malformed
+            | PeerMessage::Oversized
+            | PeerMessage::Live
+            | PeerMessage::Ignored => {}
         }
         self.handled(id, bytes);
     }

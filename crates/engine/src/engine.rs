@@ -25,10 +25,12 @@ use crate::peer::Peer;
 use crate::presence::{BarredSessions, Presence};
 use crate::reads::ReadFor;
 use crate::refusals::Refusals;
+use crate::remembered::Remembered;
 use crate::rows::{Found, Terms};
 use crate::standing::Judge;
 use crate::taking::Taking;
 use crate::waiting::{self, WaitingSet};
+use crate::wants::reduced_batch_size;
 
 /// One open space. See the crate's documentation.
 #[derive(Debug)]
@@ -59,6 +61,9 @@ pub struct Engine {
     pub(crate) waiting: WaitingSet,
     /// Ids per `want` that a new connection starts with.
     want_size: usize,
+    /// Sessions that exceeded the message size limit. The host fetches their versions itself,
+    /// since it cannot bound the messages of a client that initiates.
+    pub(crate) oversized_senders: Remembered<Did, ()>,
     /// Sizes of ingested bucket batches. They are reported once the versions they unblocked are
     /// stored, since the driver then checks its progress.
     bucket_batches: Vec<usize>,
@@ -111,6 +116,9 @@ pub struct Engine {
     next_request: u32,
 }
 
+/// Capacity of [`Engine::oversized_senders`].
+const OVERSIZED_SENDERS: usize = 64;
+
 /// After a live push, the next is expected for so long.
 const LIVE_LASTS: Millis = 1_000;
 
@@ -145,6 +153,7 @@ impl Engine {
             withheld: Withheld::default(),
             waiting: waiting::for_space(config.waiting_bytes, terms.takes, read_key.is_some()),
             want_size: config.ids_per_request,
+            oversized_senders: Remembered::new(OVERSIZED_SENDERS),
             bucket_batches: Vec::new(),
             refusals: Refusals::new(config.refusals),
             reads: HashMap::new(),
@@ -373,7 +382,7 @@ impl Engine {
         if let Some(size) = self
             .peers
             .remove(&id)
-            .and_then(|peer| peer.wants.reduced_batch_size())
+            .and_then(|peer| peer.wants.next_batch_size())
         {
             self.want_size = size;
         }
@@ -389,6 +398,11 @@ impl Engine {
         // What changes nothing need not wait for what was said before it.
         match message {
             PeerMessage::Malformed => return self.malformed(id, bytes),
+            PeerMessage::Oversized => {
+                let reduced = reduced_batch_size(self.config.ids_per_request);
+                self.want_size = self.want_size.min(reduced);
+                return self.oversized_senders.put(peer.did, (), 1);
+            }
             PeerMessage::Live => self.count(Count::Limited("live")),
             PeerMessage::Ignored => self.count(Count::Limited("ignored")),
             PeerMessage::Sync(Message::WantFile(want)) => self.answer_file(id, want, now),

@@ -129,6 +129,8 @@ pub enum PeerMessage {
     Ignored,
     /// Not a well-formed data message: dropped and counted (04 §7.2).
     Malformed,
+    /// A message over the size limit. The socket is being closed.
+    Oversized,
 }
 
 /// Why the store did not do what it was asked.

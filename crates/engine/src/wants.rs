@@ -23,6 +23,11 @@ const DEPENDENCIES_IN_FLIGHT: usize = 32;
 /// longer than the timeout on every attempt.
 const MAX_EXPIRED: usize = 16;
 
+/// The batch size to try after `failed` versions were too much for one message.
+pub(crate) fn reduced_batch_size(failed: usize) -> usize {
+    (failed / 8).max(1)
+}
+
 #[derive(Debug)]
 struct Want {
     id: RequestId,
@@ -45,7 +50,7 @@ pub(crate) struct WantQueue {
     noted: Noted,
     /// Ids that the peer's waiting versions lacked on arrival, oldest first.
     dependencies: VecDeque<ContentId>,
-    /// Ids per `want`. Doubles with each complete answer.
+    /// Ids per `want`. Doubles with each complete answer of at most 1 MiB.
     batch_size: usize,
 }
 
@@ -93,9 +98,9 @@ impl WantQueue {
     ///
     /// Older clients answer a `want` in one message whatever its size, and a message over the
     /// limit closes the socket. Asking for as many again would fail forever.
-    pub(crate) fn reduced_batch_size(&self) -> Option<usize> {
+    pub(crate) fn next_batch_size(&self) -> Option<usize> {
         let oldest = self.in_flight.first()?;
-        Some((oldest.ids.len() / 8).max(1))
+        Some(reduced_batch_size(oldest.ids.len()))
     }
 
     /// The earliest time from which a timeout runs.
@@ -128,6 +133,7 @@ impl WantQueue {
         &mut self,
         request: RequestId,
         mut versions: Vec<Value>,
+        bytes: usize,
         now: Millis,
     ) -> Vec<Value> {
         let Some(want) = self.take(request) else {
@@ -145,7 +151,7 @@ impl WantQueue {
         }
         // The other answers were queued behind this one.
         self.restart_timeouts(now);
-        if covered == want.ids.len() {
+        if covered == want.ids.len() && bytes <= 1 << 20 {
             self.batch_size = self.batch_size.max(2 * covered).min(MAX_IDS);
         }
         for (position, id) in want.ids.into_iter().skip(covered) {

@@ -5,7 +5,7 @@ use crate::config::{FrontConfig, HostIdentity};
 use crate::http_port::{Upgrade, routes, speak};
 use crate::mailbox::Order;
 use crate::metrics::FrontMetrics;
-use crate::peer::Peer;
+use crate::peer::{End, Peer};
 use crate::router::route;
 use crate::shared::{Phase, Shared};
 use crate::{closing, handshake, open};
@@ -251,6 +251,10 @@ where
             open::carry(peer, &link).await
         }
     };
+    if peer.worker_knows && matches!(end, End::Close { code, .. } if code == Close::TooBig.code()) {
+        let connection = peer.place.connection;
+        let _ = link.send(ToWorker::Oversized { connection }).await;
+    }
     tracing::debug!(?end, "a socket ends");
     let _closing = metrics.socket_in("closing");
     // What still waits for the peer may be needed for others before the close is through.

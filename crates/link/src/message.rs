@@ -45,6 +45,11 @@ pub enum ToWorker {
         /// Bytes of messages, framing not counted.
         bytes: u32,
     },
+    /// The peer exceeded the message size limit, and its socket is about to be closed.
+    Oversized {
+        /// The socket.
+        connection: ConnectionId,
+    },
     /// The socket is gone; nothing more is to be sent to it. Said once of every connection
     /// that an `Admit` was said of, and nothing of that connection after.
     Gone {

@@ -64,6 +64,7 @@ mod tag {
     pub(super) const MESSAGE: u8 = 3;
     pub(super) const ROOM_FOR_WORKER: u8 = 4;
     pub(super) const GONE: u8 = 5;
+    pub(super) const OVERSIZED: u8 = 6;
 
     pub(super) const DOOR: u8 = 65;
     pub(super) const ADMITTED: u8 = 66;
@@ -116,6 +117,10 @@ impl Wire for ToWorker {
             Self::Room { connection, bytes } => {
                 put_room(out, tag::ROOM_FOR_WORKER, *connection, *bytes);
             }
+            Self::Oversized { connection } => {
+                out.put_u8(tag::OVERSIZED);
+                out.put_u64(connection.0);
+            }
             Self::Gone { connection } => {
                 out.put_u8(tag::GONE);
                 out.put_u64(connection.0);
@@ -148,6 +153,9 @@ impl Wire for ToWorker {
             tag::ROOM_FOR_WORKER => Self::Room {
                 connection: fields.connection()?,
                 bytes: fields.room()?,
+            },
+            tag::OVERSIZED => Self::Oversized {
+                connection: fields.connection()?,
             },
             tag::GONE => Self::Gone {
                 connection: fields.connection()?,

@@ -78,8 +78,14 @@ fn big_at_once() -> usize {
 /// What the task that hears the link keeps of a connection.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    messages: mpsc::Sender<Bytes>,
+    messages: mpsc::Sender<Inbound>,
     room: Arc<Room>,
+}
+
+#[derive(Debug)]
+enum Inbound {
+    Message(Bytes),
+    Oversized,
 }
 
 /// Bytes the socket took that the engine has not been told of.
@@ -123,7 +129,15 @@ impl Connection {
     /// Takes a message; false where more wait than the window allows.
     pub(crate) fn message(&self, bytes: Bytes) -> bool {
         // A task that is gone closes its connection itself.
-        !matches!(self.messages.try_send(bytes), Err(TrySendError::Full(_)))
+        !matches!(
+            self.messages.try_send(Inbound::Message(bytes)),
+            Err(TrySendError::Full(_))
+        )
+    }
+
+    /// Reports a message that the front-end dropped for its size.
+    pub(crate) fn oversized(&self) {
+        let _ = self.messages.try_send(Inbound::Oversized);
     }
 
     /// The socket took so many bytes.
@@ -144,7 +158,7 @@ enum Ended {
 
 async fn run(
     proven: Proven,
-    mut messages: mpsc::Receiver<Bytes>,
+    mut messages: mpsc::Receiver<Inbound>,
     room: Arc<Room>,
     space: mpsc::Sender<Input>,
     parsers: Arc<Parsers>,
@@ -161,15 +175,18 @@ async fn run(
             () = room.came.notified() => {
                 Input::Room { connection, bytes: room.bytes.swap(0, Ordering::AcqRel) }
             }
-            bytes = messages.recv() => {
-                let Some(bytes) = bytes else {
-                    break Ended::ByPeer;
-                };
-                let length = bytes.len();
-                worked_on(length.min(PARSED_ASIDE)).await;
-                match parse(bytes, &parsers).await {
-                    Some(message) => Input::Message { connection, message, bytes: length },
-                    None => break Ended::ByHost,
+            inbound = messages.recv() => match inbound {
+                None => break Ended::ByPeer,
+                Some(Inbound::Oversized) => {
+                    Input::Message { connection, message: PeerMessage::Oversized, bytes: 0 }
+                }
+                Some(Inbound::Message(bytes)) => {
+                    let length = bytes.len();
+                    worked_on(length.min(PARSED_ASIDE)).await;
+                    match parse(bytes, &parsers).await {
+                        Some(message) => Input::Message { connection, message, bytes: length },
+                        None => break Ended::ByHost,
+                    }
                 }
             }
         };

@@ -127,6 +127,11 @@ impl Router {
                     connection.took(bytes as usize);
                 }
             }
+            ToWorker::Oversized { connection } => {
+                if let Some(connection) = self.connections.get(&connection) {
+                    connection.oversized();
+                }
+            }
             ToWorker::Gone { connection } => {
                 self.connections.remove(&connection);
             }

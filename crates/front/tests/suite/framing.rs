@@ -116,6 +116,9 @@ async fn one_byte_over_sixteen_mib_is_refused_before_it_is_kept() {
         .send_raw(&frame_head(FIN | BINARY, MAX_MESSAGE as u64 + 1))
         .await;
     assert_eq!(client.closed().await, Some(1009));
+    host.worker
+        .hears_of(|message| matches!(message, link::ToWorker::Oversized { .. }).then_some(()))
+        .await;
     // As fragments: the sum counts, when the header that goes over comes.
     let (mut client, _) = host.admitted(3).await;
     client.send(BINARY, &vec![0; MAX_MESSAGE]).await;

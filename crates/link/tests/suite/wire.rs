@@ -50,6 +50,7 @@ fn to_worker() -> impl Strategy<Value = ToWorker> {
         (connections(), any::<u32>())
             .prop_map(|(connection, bytes)| ToWorker::Room { connection, bytes }),
         connections().prop_map(|connection| ToWorker::Gone { connection }),
+        connections().prop_map(|connection| ToWorker::Oversized { connection }),
     ]
 }
 

@@ -49,6 +49,11 @@ fn sync(host: &mut Host, client: &mut Client, budget: usize) -> usize {
                 host.hear(1, &message);
                 continue;
             }
+            host.event(Event::Message {
+                peer,
+                message: PeerMessage::Oversized,
+                bytes: 0,
+            });
             host.event(Event::PeerLeft { peer });
             host.sent.clear();
             host.join(1, client.did);
@@ -242,11 +247,13 @@ fn a_client_that_ignores_the_message_limit_is_asked_for_less() {
         body_bytes: 90_000,
         ..Shape::default()
     });
-    let mut host = Host::new(key(900).did(), &space);
-    let mut client = Client::new(did_after(host.node, true), host.node, &versions);
-    client.message_bytes = usize::MAX;
-    assert!(sync(&mut host, &mut client, 3 * bytes) <= 3 * bytes);
-    assert_eq!(host.rows.versions.len(), versions.len());
+    for host_initiates in [true, false] {
+        let mut host = Host::new(key(900).did(), &space);
+        let mut client = Client::new(did_after(host.node, host_initiates), host.node, &versions);
+        client.message_bytes = usize::MAX;
+        assert!(sync(&mut host, &mut client, 3 * bytes) <= 3 * bytes);
+        assert_eq!(host.rows.versions.len(), versions.len());
+    }
 }
 
 proptest! {
