@@ -204,3 +204,32 @@ async fn a_file_says_whether_it_waits_for_a_device_or_for_its_space() {
     kit.restart().await;
     kit.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stalled_space_shows_in_the_metrics_and_names_its_missing_dependency() {
+    let mut kit = Kit::start(LinkKind::Channel).await;
+    let (alice, space) = found(Visibility::Private);
+    kit.carry(&space).await;
+    let mut device = kit.device(&alice, &space, true);
+    let mut connection = kit.connect(&mut device).await;
+    let bob = Account::new(&mut SystemRandomness)
+        .unwrap()
+        .did()
+        .to_string();
+    let change = device.write(access::assign(&bob, "editor"), now()).unwrap();
+    let record = device.create("app.note", body("blocked"), now()).unwrap();
+    connection.push(&mut device, &record).await.unwrap();
+
+    let data = kit.config().data.to_str().unwrap().to_owned();
+    let at_host = ["--space", &space.id().to_string(), "--data", &data];
+    let line = format!("{}  missing", change.id());
+    let gauge = |count| format!("minca_host_stalled_spaces{{dependency=\"missing\"}} {count}");
+    testkit::eventually!(String::from_utf8_lossy(&explain(&at_host).await.stdout).contains(&line));
+    testkit::eventually!(kit.metrics().await.contains(&gauge(1)));
+
+    send(&kit, &mut connection, &mut device, &change).await;
+    testkit::eventually!(explained(&at_host).await.get("waitingVersions") == Some(&0u32.into()));
+    testkit::eventually!(kit.metrics().await.contains(&gauge(0)));
+    connection.close(&mut device).await;
+    kit.finish().await;
+}
