@@ -51,7 +51,7 @@ const NOTE_ALL: &str = "INSERT INTO changed_passes AS noted (shard, carry, key, 
     SELECT s.shard, s.id, r.key, v.id
     FROM unnest($1::bytea[]) AS asked (id)
     JOIN spaces s USING (id)
-    JOIN collections c ON c.space = s.space AND c.name = $2
+    JOIN collections c ON c.space = s.space AND sha256(c.name::bytea) = sha256($2::text::bytea)
     JOIN versions v ON v.space = c.space AND v.collection = c.collection
     JOIN records r ON r.space = v.space AND r.key = v.key AND r.current = v.no
     WHERE s.deleting_since IS NULL

@@ -233,3 +233,19 @@ async fn what_is_known_from_the_bucket_cut_at_any_statement_is_taken_in_or_not()
     )
     .await;
 }
+
+#[tokio::test]
+async fn the_time_of_reaching_the_quota_survives_a_cut_at_any_statement() {
+    let mut cuts = Cuts::start().await;
+    cuts.everywhere(
+        async |store| attached(store, 1, 1).await,
+        async |store, _| store.track_full(&space(1), true, 10).await.map(drop),
+        async |store, _| {
+            assert_eq!(
+                store.track_full(&space(1), true, 20).await.unwrap(),
+                Some(10)
+            );
+        },
+    )
+    .await;
+}
