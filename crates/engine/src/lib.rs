@@ -71,7 +71,6 @@ pub use event::{
 pub use files::{FileEffect, FileEvent, FileFrame, FileKept, FileRead, file_frames};
 pub use ledger::Ledger;
 pub use memory::Memory;
-pub use minca_access::Space;
 pub use party::{Party, PeerTurns};
 pub use remembered::Remembered;
 pub use standing::{CorruptAccess, Judge};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use minca_access::history::{
     Admission, Body, History, Judgement, Record, RecordInvocation, Status, Step, Verdict,
 };
-use minca_access::{Event, Kind, NoEvent, Space, event_of_kept};
+use minca_access::{Event, Kind, NoEvent, event_of_kept};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::definition::{Definition, DefinitionStatus};
@@ -145,11 +145,8 @@ impl Judge {
         Ok(judge)
     }
 
-    fn space(&self) -> Space {
-        Space {
-            id: self.constitution.id(),
-            is_private: self.constitution.is_private(),
-        }
+    fn space(&self) -> ContentId {
+        self.constitution.id()
     }
 
     fn add(&mut self, event: &Arc<Event>, definition: Option<&DefinitionStatus>) {

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use minca_access::{Event, NoEvent, Space, event_of};
+use minca_access::{Event, NoEvent, event_of};
+use minca_record::content_id::ContentId;
 use minca_record::definition::{DEFINITIONS, DefinitionStatus};
 use minca_record::did::Did;
 use minca_record::hash::sha256;
@@ -72,7 +73,7 @@ impl Vetter {
     ///
     /// # Errors
     /// The first step that refuses it: what `minca_record::version::check` says.
-    pub fn vet(&mut self, version: Value, space: Space) -> Result<Vetted, Refusal> {
+    pub fn vet(&mut self, version: Value, space: ContentId) -> Result<Vetted, Refusal> {
         self.vet_in(version, space, false)
     }
 
@@ -81,7 +82,11 @@ impl Vetter {
     ///
     /// # Errors
     /// As [`Vetter::vet`], and [`Refusal::NotForAccount`].
-    pub fn vet_in_carry_space(&mut self, version: Value, space: Space) -> Result<Vetted, Refusal> {
+    pub fn vet_in_carry_space(
+        &mut self,
+        version: Value,
+        space: ContentId,
+    ) -> Result<Vetted, Refusal> {
         self.vet_in(version, space, true)
     }
 
@@ -94,7 +99,7 @@ impl Vetter {
     fn vet_in(
         &mut self,
         version: Value,
-        space: Space,
+        space: ContentId,
         is_carry_space: bool,
     ) -> Result<Vetted, Refusal> {
         let checked = self.check(version, space, is_carry_space)?;
@@ -113,11 +118,11 @@ impl Vetter {
     fn check(
         &mut self,
         version: Value,
-        space: Space,
+        space: ContentId,
         is_carry_space: bool,
     ) -> Result<Checked, Refusal> {
         let version = Version::shape(version)?;
-        check_place(&version, space.id)?;
+        check_place(&version, space)?;
         check_id(&version)?;
         let key = self.author_key(&version)?;
         check_signature(&version, &key)?;
@@ -148,7 +153,7 @@ impl Vetter {
         &mut self,
         version: &Version,
         author: &Did,
-        space: Space,
+        space: ContentId,
         is_carry_space: bool,
     ) -> Result<Did, Refusal> {
         let Some(proof) = version.proof() else {
@@ -166,7 +171,7 @@ impl Vetter {
                 note
             }
         };
-        check_scope(version, &note, space.id)?;
+        check_scope(version, &note, space)?;
         if is_carry_space {
             check_scope_in_own_space(version, &note)?;
         }

@@ -174,7 +174,7 @@ impl Gatekeeper {
     /// The change a version of an access collection makes, or why it is none; `None` for a version
     /// of another collection.
     pub fn event(&self, checked: &Checked) -> Option<Result<Event, NoEvent>> {
-        is_change(&checked.version).then(|| event_of(checked, of(&self.space)))
+        is_change(&checked.version).then(|| event_of(checked, self.space.id()))
     }
 
     /// What would become of a change, were it made on top of what is held, and what it asks for
@@ -302,20 +302,13 @@ pub(crate) fn history_of(space: &Space, holdings: &Holdings) -> History {
     for collection in ACCESS_COLLECTIONS {
         for version in holdings.versions_in(collection) {
             let kept = Checked::kept((**version).clone(), &mut dids);
-            let event = kept.and_then(|kept| event_of_kept(&kept, of(space)).ok());
+            let event = kept.and_then(|kept| event_of_kept(&kept, space.id()).ok());
             if let Some(event) = event {
                 history.add(event);
             }
         }
     }
     history
-}
-
-fn of(space: &Space) -> minca_access::Space {
-    minca_access::Space {
-        id: space.id(),
-        is_private: space.is_private(),
-    }
 }
 
 fn is_change(version: &Version) -> bool {

@@ -16,15 +16,6 @@ use crate::{join, keepers, keys, relays, role};
 /// The longest id of a space key, in UTF-16 code units.
 pub const MAX_KEY_ID: usize = 64;
 
-/// What of its space decides what a version says.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Space {
-    /// Its id.
-    pub id: ContentId,
-    /// Whether the bodies of its records are sealed.
-    pub is_private: bool,
-}
-
 /// What of the signatures inside a body is checked: those of joins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Signatures {
@@ -39,7 +30,7 @@ pub(crate) enum Signatures {
 ///
 /// # Errors
 /// Why it yields none. No order among several reasons is promised.
-pub fn event_of(checked: &Checked, space: Space) -> Result<Event, NoEvent> {
+pub fn event_of(checked: &Checked, space: ContentId) -> Result<Event, NoEvent> {
     read(checked, space, Signatures::Verify)
 }
 
@@ -48,11 +39,11 @@ pub fn event_of(checked: &Checked, space: Space) -> Result<Event, NoEvent> {
 ///
 /// # Errors
 /// As [`event_of`].
-pub fn event_of_kept(checked: &Checked, space: Space) -> Result<Event, NoEvent> {
+pub fn event_of_kept(checked: &Checked, space: ContentId) -> Result<Event, NoEvent> {
     read(checked, space, Signatures::Trust)
 }
 
-fn read(checked: &Checked, space: Space, signatures: Signatures) -> Result<Event, NoEvent> {
+fn read(checked: &Checked, space: ContentId, signatures: Signatures) -> Result<Event, NoEvent> {
     let version = &checked.version;
     let prefix = prefix_of(version.collection()).ok_or(NoEvent::Prefix)?;
     let Some(name) = version.key().strip_prefix(prefix) else {
@@ -104,7 +95,7 @@ fn prefix_of(collection: &str) -> Option<&'static str> {
 /// The change in the body of any access version but a definition.
 fn change_of(
     checked: &Checked,
-    space: Space,
+    space: ContentId,
     signatures: Signatures,
 ) -> Result<(Kind, Cutoff), NoEvent> {
     let version = &checked.version;
@@ -124,13 +115,13 @@ fn change_of(
     };
     let (kind, key) = match version.collection() {
         "sys.role" => {
-            let definition = role::read(body, &checked.root, space.id);
+            let definition = role::read(body, &checked.root, space);
             let definition = definition.ok_or(NoEvent::Definition)?;
             let key = keys::role(&definition.name);
             (Kind::Role(definition), key)
         }
         "sys.assign" => {
-            return Ok((assign(body, version.key(), space.id, signatures)?, cutoff));
+            return Ok((assign(body, version.key(), space, signatures)?, cutoff));
         }
         "sys.remove" => {
             let did = text(body, "did")?;
@@ -146,13 +137,13 @@ fn change_of(
         "sys.key" => (key_change(body)?, keys::SPACE_KEY.to_owned()),
         "sys.relays" => (relays::read(body)?, keys::RELAYS.to_owned()),
         "sys.keepers" => (keepers::read(body)?, keys::KEEPERS.to_owned()),
-        "sys.fork" => fork(body, space.id)?,
+        "sys.fork" => fork(body, space)?,
         "sys.stepdown" => {
             let did = text(body, "did")?;
             let key = keys::step_down(&did);
             (Kind::StepDown { did }, key)
         }
-        "sys.succeed" => succeed(body, space.id)?,
+        "sys.succeed" => succeed(body, space)?,
         _ => return Err(NoEvent::Prefix),
     };
     if version.key() != key {

@@ -13,7 +13,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
-use engine::{Lane, Space, Vetted, Vetter};
+use engine::{Lane, Vetted, Vetter};
+use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use minca_record::version::Refusal;
 use tokio::sync::oneshot;
@@ -37,7 +38,7 @@ pub(crate) struct Outcomes {
 }
 
 /// How a version is checked (02 §9 steps 1–6).
-pub(crate) type Check = fn(&mut Vetter, Value, Space) -> Outcome;
+pub(crate) type Check = fn(&mut Vetter, Value, ContentId) -> Outcome;
 
 /// Pools of threads: one for what somebody waits for, and one for uploads.
 #[derive(Debug)]
@@ -76,7 +77,7 @@ struct Piece {
 #[derive(Debug)]
 struct Job {
     check: Check,
-    space: Space,
+    space: ContentId,
     state: Mutex<JobState>,
 }
 
@@ -110,7 +111,6 @@ impl VerifyPool {
         &self,
         check: Check,
         from: Submitter,
-        is_private: bool,
         versions: Vec<Value>,
         micros: u64,
     ) -> Result<Outcomes, NotChecked> {
@@ -127,10 +127,7 @@ impl VerifyPool {
         };
         let job = Arc::new(Job {
             check,
-            space: Space {
-                id: from.space,
-                is_private,
-            },
+            space: from.space,
             state: Mutex::new(state),
         });
         let pool = match from.lane {
@@ -277,10 +274,9 @@ impl Job {
 mod tests {
     use super::*;
     use engine::{Lane, Party, PeerId};
-    use minca_record::content_id::ContentId;
     use minca_record::hash::sha256;
 
-    fn panics_on_null(vetter: &mut Vetter, version: Value, space: Space) -> Outcome {
+    fn panics_on_null(vetter: &mut Vetter, version: Value, space: ContentId) -> Outcome {
         assert!(version != Value::Null, "a check that panics");
         vetter.vet(version, space)
     }
@@ -301,11 +297,11 @@ mod tests {
             let mut versions = vec![Value::from("no version"); 21];
             versions[bad_at] = Value::Null;
             let lane = [Lane::Live, Lane::Bulk][bad_at % 2];
-            let failed = pool.check(panics_on_null, from(lane, 1), false, versions, 21 * 85);
+            let failed = pool.check(panics_on_null, from(lane, 1), versions, 21 * 85);
             let failed = failed.await;
             assert!(failed.is_err(), "whoever waits is told");
             let good = vec![Value::from("no version"); 30];
-            let outcomes = pool.check(panics_on_null, from(Lane::Bulk, 1), false, good, 30 * 85);
+            let outcomes = pool.check(panics_on_null, from(Lane::Bulk, 1), good, 30 * 85);
             let outcomes = outcomes.await.unwrap();
             assert_eq!(outcomes.of_versions.len(), 30);
             assert!(outcomes.of_versions.iter().all(Result::is_err));
@@ -319,10 +315,7 @@ mod tests {
             let (done, _outcomes) = oneshot::channel();
             let job = Arc::new(Job {
                 check: Vetter::vet,
-                space: Space {
-                    id: from(Lane::Bulk, 1).space,
-                    is_private: false,
-                },
+                space: from(Lane::Bulk, 1).space,
                 state: Mutex::new(JobState {
                     outcomes: Vec::new(),
                     notes: 0,
@@ -349,9 +342,9 @@ mod tests {
     async fn a_peer_with_little_does_not_wait_for_one_with_much() {
         let pool = VerifyPool::start(1).unwrap();
         let much = vec![Value::from("no version"); 200_000];
-        let much = pool.check(Vetter::vet, from(Lane::Bulk, 1), false, much, 200_000);
+        let much = pool.check(Vetter::vet, from(Lane::Bulk, 1), much, 200_000);
         let little = vec![Value::from("no version")];
-        let little = pool.check(Vetter::vet, from(Lane::Bulk, 2), false, little, 1);
+        let little = pool.check(Vetter::vet, from(Lane::Bulk, 2), little, 1);
         tokio::pin!(much, little);
         tokio::select! {
             biased;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::io::{Read, Seek};
 
-use engine::{Space, Vetter};
+use engine::Vetter;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::{self, Value};
@@ -183,17 +183,13 @@ impl<R: Read + Seek> Archive<R> {
                 }
                 _ => continue,
             };
-            let Some(archived) = self.spaces.get(&id) else {
+            if !self.spaces.contains_key(&id) {
                 // The file changed since it was looked through.
                 return Err(ArchiveError::NotWhole("something else"));
-            };
-            let space = Space {
-                id,
-                is_private: archived.constitution.is_private(),
-            };
+            }
             let read = segment(&mut entry, place, &name)?;
             let taken = taken.entry(id).or_default();
-            let packed = pack_good(&read, space, &mut vetter, taken);
+            let packed = pack_good(&read, id, &mut vetter, taken);
             if !packed.is_empty() {
                 counter += 1;
                 let put = bucket.put_segment(&id, &writer, counter, packed.finish());
@@ -310,7 +306,7 @@ fn read_end(end: Value, place: u64) -> Result<BTreeMap<ContentId, Counts>, Archi
 /// Packs those of a segment's versions that are the space's and signed.
 fn pack_good(
     segment: &[u8],
-    space: Space,
+    space: ContentId,
     vetter: &mut Vetter,
     taken: &mut Taken,
 ) -> SegmentWriter {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
 use engine::rows::{Found, HeldVersion, StoredVersion};
-use engine::{Judge, Space, Vetted, Vetter};
+use engine::{Judge, Vetted, Vetter};
 use minca_record::content_id::ContentId;
 use minca_record::json;
 use minca_record::version::{join, supersedes};
@@ -14,7 +14,7 @@ use super::difference::What;
 
 /// What versions of one space are checked by.
 pub(super) struct Checker {
-    pub(super) space: Space,
+    pub(super) space: ContentId,
     /// `None` where a part of the history is damaged, and can say nothing.
     judge: Option<Mutex<Judge>>,
     /// One for each thread that checks, made as they are needed.
@@ -40,7 +40,7 @@ pub(super) struct Came {
 }
 
 impl Checker {
-    pub(super) fn new(space: Space, judge: Option<Judge>) -> Checker {
+    pub(super) fn new(space: ContentId, judge: Option<Judge>) -> Checker {
         Checker {
             space,
             judge: judge.map(Mutex::new),
@@ -80,7 +80,7 @@ impl Checker {
 /// Checks a version; gives what it says where nothing is wrong with it.
 fn check_one(
     vetter: &mut Vetter,
-    space: Space,
+    space: ContentId,
     page: &Page,
     stored: &StoredVersion,
 ) -> (Came, Option<Vetted>) {

@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hasher};
 
-use engine::{Space, Vetter};
+use engine::Vetter;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use minca_record::segment::read_segment;
@@ -100,7 +100,7 @@ impl Copies {
         &mut self,
         versions: &[ContentId],
         segment: &[u8],
-        space: Space,
+        space: ContentId,
         vetter: &mut Vetter,
     ) -> bool {
         if self.are_as_stored(versions, segment) {
@@ -146,7 +146,7 @@ impl Copies {
         !versions.is_empty() && rest == b"]}"
     }
 
-    fn hold_one(&mut self, id: ContentId, version: Value, space: Space, vetter: &mut Vetter) {
+    fn hold_one(&mut self, id: ContentId, version: Value, space: ContentId, vetter: &mut Vetter) {
         match self.stored.get_mut(&id) {
             Some(copied) if copied.is_good => {
                 let Ok(version) = Version::shape(version) else {

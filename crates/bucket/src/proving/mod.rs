@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use engine::Judge;
 use engine::rows::StoredVersion;
-use engine::{Judge, Space};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::{self, Value};
@@ -333,10 +333,7 @@ fn mend_of(what: &What, copies: &Copies) -> Mend {
 
 /// Replays what is good of a space's history.
 fn checker(constitution: Constitution, access: Vec<StoredVersion>) -> Checker {
-    let space = Space {
-        id: constitution.id(),
-        is_private: constitution.is_private(),
-    };
+    let space = constitution.id();
     let checker = Checker::new(space, None);
     let is_good = |stored: &StoredVersion| {
         let written = join(

@@ -1,7 +1,7 @@
 //! What a space's history, replayed, says of versions that are stored.
 
 use engine::rows::StoredVersion;
-use engine::{Judge, Space, Vetter};
+use engine::{Judge, Vetter};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -31,10 +31,7 @@ fn disowned(
 ) -> Option<&'static str> {
     let access: Vec<StoredVersion> = changes.iter().map(|change| stored(change)).collect();
     let mut judge = Judge::open(space.clone(), &access).unwrap();
-    let of = Space {
-        id: space.id(),
-        is_private: false,
-    };
+    let of = space.id();
     let vetted = Vetter::default().vet(version.clone().into(), of).unwrap();
     judge.disowns(&vetted, creator)
 }

@@ -1,6 +1,6 @@
 //! Checking versions with what is remembered of keys and notes: as without.
 
-use engine::{Space, Vetter};
+use engine::Vetter;
 use minca_record::json::{self, MESSAGE_DEPTH, Object, Value};
 use minca_record::note::{NoteError, sign_note};
 use minca_record::version::{Refusal, check};
@@ -23,13 +23,13 @@ fn member<'a>(value: &'a Value, name: &str) -> &'a Value {
 #[test]
 fn a_vetter_that_remembers_says_what_a_check_from_scratch_says() {
     let vectors = vectors();
-    let spaces: Vec<(ContentId, bool)> = vectors.get("spaces").unwrap().as_array().unwrap()[..2]
+    let spaces: Vec<ContentId> = vectors.get("spaces").unwrap().as_array().unwrap()[..2]
         .iter()
         .map(|case| {
             let mut space = member(case, "constitution").as_object().unwrap().clone();
             space.insert("id", member(case, "id").as_str().unwrap());
             let space = Constitution::check(space.into()).unwrap();
-            (space.id(), space.is_private())
+            space.id()
         })
         .collect();
     let cases = member(vectors.get("judged").unwrap(), "cases");
@@ -38,14 +38,10 @@ fn a_vetter_that_remembers_says_what_a_check_from_scratch_says() {
     let (mut passed, mut refused) = (0, 0);
     // Twice, so that everything there is to remember is; and in both spaces.
     for case in cases.iter().chain(cases) {
-        for (id, is_private) in &spaces {
+        for id in &spaces {
             let version = member(case, "version").clone();
-            let space = Space {
-                id: *id,
-                is_private: *is_private,
-            };
             let scratch = check(version.clone(), *id);
-            let vetted = remembering.vet(version, space);
+            let vetted = remembering.vet(version, *id);
             match (scratch, vetted) {
                 (Ok(checked), Ok(vetted)) => {
                     assert_eq!(checked, vetted.checked);
@@ -69,10 +65,7 @@ fn a_vetter_that_remembers_says_what_a_check_from_scratch_says() {
 fn a_note_that_passed_for_one_key_passes_for_no_other() {
     let (account, device, thief) = (key(1), key(2), key(3));
     let constitution = space(&[&account], &[]);
-    let space = Space {
-        id: constitution.id(),
-        is_private: false,
-    };
+    let space = constitution.id();
     let payload = Object::from([
         ("iss", Value::from(account.did().to_string())),
         ("aud", device.did().to_string().into()),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use minca_access::history::{History, Status};
-use minca_access::{Event, NoEvent, Space, event_of};
+use minca_access::{Event, NoEvent, event_of};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::{Text, Value};
@@ -99,11 +99,8 @@ impl Held {
         }
     }
 
-    pub(super) fn space(&self) -> Space {
-        Space {
-            id: self.constitution.id(),
-            is_private: self.constitution.is_private(),
-        }
+    pub(super) fn space(&self) -> ContentId {
+        self.constitution.id()
     }
 
     /// Whether a version of an access collection with this id is held, good or not.

@@ -43,7 +43,7 @@ fn member(number: u8) -> AgreementKey {
 #[test]
 fn boxes_open_as_the_vectors_say() {
     let vectors = vectors();
-    let space = space(&vectors, "private").id;
+    let space = space(&vectors, "private");
     let boxes = &vectors["boxes"];
     let member_key = scalar(&boxes["memberKey"]["private"]);
     assert_eq!(
@@ -90,7 +90,7 @@ fn a_box_is_sealed_as_in_the_vectors() {
     let account = Did::parse(text(&boxes["memberKey"]["account"])).unwrap();
     let member_key = AgreementPublic::parse(text(&boxes["memberKey"]["public"])).unwrap();
     let sealed = seal_box(
-        space(&vectors, "private").id,
+        space(&vectors, "private"),
         &space_key(&vectors, "K1"),
         &account,
         &member_key,
@@ -104,7 +104,7 @@ fn a_box_is_sealed_as_in_the_vectors() {
 
 #[test]
 fn a_key_the_history_names_with_another_read_key_is_not_taken() {
-    let (space, to) = (some_space().id, account(1));
+    let (space, to) = (some_space(), account(1));
     let key = SpaceKey::new([7; 32]);
     let body = seal_box(space, &key, &to, &member(1).public(), &member(9)).unwrap();
     let body = Value::from(body);
@@ -120,7 +120,7 @@ fn a_key_the_history_names_with_another_read_key_is_not_taken() {
 
 #[test]
 fn a_body_without_its_three_texts_is_no_box() {
-    let space = some_space().id;
+    let space = some_space();
     let whole = Object::from([("keyId", "k"), ("to", "t"), ("sealed", "s")]);
     assert!(KeyBox::read(space, &whole.clone().into()).is_some());
     for name in ["keyId", "to", "sealed"] {
@@ -142,7 +142,7 @@ fn who_has_no_box_of_a_key_by_one_who_may_change_it_lacks_one() {
     let readers = || [a, b, c, d].map(|did| (did, member(did.point()[1]).public()));
     let made = |by: Did, to: Did, key: u8| {
         let key = SpaceKey::new([key; 32]);
-        let body = seal_box(some_space().id, &key, &to, &member(1).public(), &member(9));
+        let body = seal_box(some_space(), &key, &to, &member(1).public(), &member(9));
         (by, Value::from(body.unwrap()))
     };
     // By one who may, by one who may not, of another key, by the reader itself.
@@ -154,7 +154,7 @@ fn who_has_no_box_of_a_key_by_one_who_may_change_it_lacks_one() {
     ];
     let boxes = boxes
         .iter()
-        .map(|(by, body)| (*by, KeyBox::read(some_space().id, body).unwrap()));
+        .map(|(by, body)| (*by, KeyBox::read(some_space(), body).unwrap()));
     let key_id = SpaceKey::new([7; 32]).key_id();
     let lacking = lacking_boxes(readers(), &key_id, boxes, |did| *did == changer);
     let lacking: Vec<Did> = lacking.iter().map(|(did, _)| *did).collect();
@@ -180,7 +180,7 @@ fn version(root: Did, of: Did, seq: u32, body: Option<Value>) -> Checked {
     let mut version = Object::from([
         ("author", Value::from(root.to_string())),
         ("collection", MEMBER_KEYS.into()),
-        ("space", some_space().id.to_string().into()),
+        ("space", some_space().to_string().into()),
         ("createdAt", "2026-01-02T03:04:05.000Z".into()),
         ("key", keys::member_key(&of).into()),
         ("seq", seq.into()),
@@ -254,7 +254,7 @@ proptest! {
         change in 0usize..4,
         byte in any::<prop::sample::Index>(),
     ) {
-        let (space, to) = (some_space().id, account(1));
+        let (space, to) = (some_space(), account(1));
         let key = SpaceKey::new(key);
         let body = seal_box(space, &key, &to, &member(1).public(), &member(ephemeral)).unwrap();
         let body = Value::from(body);

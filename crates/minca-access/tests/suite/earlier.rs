@@ -10,7 +10,7 @@ use minca_record::json::{Object, Value};
 #[test]
 fn a_key_change_gives_the_earlier_keys_the_history_names() {
     let vectors = vectors();
-    let space = space(&vectors, "private").id;
+    let space = space(&vectors, "private");
     let named = vectors["spaceKeys"].as_object().unwrap();
     let first_key_id = named["K0"]["keyId"].as_str().unwrap();
     let cases = vectors["earlier"].as_array().unwrap();
@@ -45,7 +45,7 @@ fn a_key_change_gives_the_earlier_keys_the_history_names() {
 /// nobody named.
 fn with_the_first_key_at(place: usize) -> Result<Vec<SpaceKey>, MalformedEarlier> {
     let (new, first) = (SpaceKey::new([1; 32]), SpaceKey::new([2; 32]));
-    let space = some_space().id;
+    let space = some_space();
     let mut list = vec![Value::Null; place];
     list.push(base64url::encode(first.bytes()).into());
     let bound = Object::from([("space", space.to_string()), ("keyId", new.key_id())]);
@@ -79,7 +79,7 @@ fn a_change_of_the_key_is_that_of_the_vectors() {
     let case = cases.iter().find(|case| !case["yields"].is_null()).unwrap();
     let held = [key("K0")];
     let nonce = std::array::from_fn(|place| 0xa0 + place as u8);
-    let space = space(&vectors, "private").id;
+    let space = space(&vectors, "private");
     let body = change_key(space, &key("K1"), &held, &held[0].key_id(), nonce).unwrap();
     assert_eq!(Value::from(body), read(&case["version"]["body"]));
 }
@@ -89,7 +89,7 @@ fn who_lacks_the_first_key_changes_none() {
     let [first, second, new] = [1, 2, 3].map(|byte| SpaceKey::new([byte; 32]));
     let change = |held: &[SpaceKey]| {
         let first = first.key_id();
-        change_key(some_space().id, &new, held, &first, [0; 12])
+        change_key(some_space(), &new, held, &first, [0; 12])
     };
     for held in [vec![], vec![second.clone()], vec![new.clone()]] {
         assert_eq!(change(&held), Err(ChangeKeyError::FirstKeyMissing));
@@ -109,7 +109,7 @@ fn what_a_change_carries_is_opened_by_who_holds_its_key() {
         })
         .collect();
     held.push(first.clone());
-    let space = some_space().id;
+    let space = some_space();
     let body = change_key(space, &new, &held, &first.key_id(), [0; 12]).unwrap();
     let change = KeyChange {
         space,

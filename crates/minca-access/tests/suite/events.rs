@@ -33,7 +33,7 @@ fn a_version_yields_exactly_its_event_or_none() {
     for (kind, cases) in events {
         for case in cases.as_array().unwrap() {
             let space = space(&vectors, case["space"].as_str().unwrap());
-            let checked = check(read(&case["version"]), space.id);
+            let checked = check(read(&case["version"]), space);
             let came = match &checked {
                 Ok(checked) => event_of(checked, space).map_err(|none| none.reason()),
                 Err(refusal) => Err(refusal.reason()),
@@ -72,7 +72,7 @@ fn a_version_yields_none_for_the_reason_the_vectors_name() {
             };
             let space = space(&vectors, case["space"].as_str().unwrap());
             // What 02 refuses already is the record crate's to name.
-            let Ok(checked) = check(read(&case["version"]), space.id) else {
+            let Ok(checked) = check(read(&case["version"]), space) else {
                 continue;
             };
             // The vectors say of a missing version that it has a body.

@@ -130,7 +130,7 @@ fn an_invites_secret_stands_for_the_key_of_the_vectors_and_joins() {
     let did = invite_key(&secret).did();
     assert_eq!(did.to_string(), text(&vectors["invite"]["did"]));
     assert_eq!(did.to_string(), text(&vectors["invitations"]["inviteDid"]));
-    let body = join_body(some_space().id, &account(), "editor", &secret);
+    let body = join_body(some_space(), &account(), "editor", &secret);
     let joiner = account().to_string().into();
     let key = keys::assign(&joiner, &"editor".into());
     let joined = Kind::Assign {

@@ -109,7 +109,7 @@ fn role(title: usize, grants: usize, nests: usize, nonce: usize) -> Result<Kind,
     let grant = Object::from([
         ("iss", Value::from(&*account().to_string())),
         ("aud", "role:editor".into()),
-        ("sub", (&*format!("space:{}", some_space().id)).into()),
+        ("sub", (&*format!("space:{}", some_space())).into()),
         ("cmd", "/record".into()),
         ("pol", Value::Array(Vec::new())),
         ("nonce", (&*"n".repeat(nonce)).into()),

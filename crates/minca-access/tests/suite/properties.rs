@@ -1,7 +1,8 @@
 //! Any body at all, and bodies a little off.
 
 use crate::support::{checked, read, some_space, space, vectors};
-use minca_access::{Space, event_of};
+use minca_access::event_of;
+use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Text, Value};
 use minca_record::required::ACCESS_COLLECTIONS;
 use minca_record::version::{Checked, Version, check};
@@ -92,14 +93,14 @@ fn values() -> impl Strategy<Value = Value> {
 }
 
 /// The good versions of the vectors, with their spaces.
-fn good() -> Vec<(Checked, Space)> {
+fn good() -> Vec<(Checked, ContentId)> {
     let vectors = vectors();
     let mut good = Vec::new();
     for cases in vectors["events"].as_object().unwrap().values() {
         for case in cases.as_array().unwrap() {
             let space = space(&vectors, case["space"].as_str().unwrap());
             if !case["yields"].is_null() && case["version"]["collection"] != "sys.collection" {
-                good.push((check(read(&case["version"]), space.id).unwrap(), space));
+                good.push((check(read(&case["version"]), space).unwrap(), space));
             }
         }
     }
@@ -147,11 +148,10 @@ proptest! {
         at in prop::sample::select(ACCESS_COLLECTIONS.to_vec()),
         suffix in prop_oneof![Just("space".to_owned()), "[0-9a-f]{40}", "[a-z.]{1,12}"],
         body in values(),
-        is_private in any::<bool>(),
     ) {
         let prefix = at.strip_prefix("sys.").unwrap();
         let version = checked(at, &format!("{prefix}:{suffix}"), body);
-        let event = event_of(&version, Space { is_private, ..some_space() });
+        let event = event_of(&version, some_space());
         if at == "sys.collection" {
             prop_assert!(event.is_ok());
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::{Effect, Engine, EngineConfig, Event, Judge, PeerId, PeerMessage, Space, Vetter};
+use engine::{Effect, Engine, EngineConfig, Event, Judge, PeerId, PeerMessage, Vetter};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json;
@@ -34,7 +34,7 @@ pub async fn carry(store: &dyn Store, constitution: &Constitution) -> Lease {
 pub struct Host<'a> {
     store: &'a dyn Store,
     lease: &'a Lease,
-    space: Space,
+    space: ContentId,
     engine: Engine,
     vetter: Vetter,
     /// Versions it committed.
@@ -60,10 +60,7 @@ impl<'a> Host<'a> {
         let mut host = Host {
             store,
             lease,
-            space: Space {
-                id,
-                is_private: door.read_key.is_some(),
-            },
+            space: id,
             engine: Engine::new(
                 node,
                 opened.sums,
@@ -112,7 +109,7 @@ impl<'a> Host<'a> {
     }
 
     async fn carry_out(&mut self, effect: Effect) -> Option<Event> {
-        let id: ContentId = self.space.id;
+        let id: ContentId = self.space;
         Some(match effect {
             Effect::Verify { job, versions, .. } => {
                 let space = self.space;

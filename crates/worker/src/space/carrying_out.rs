@@ -40,14 +40,12 @@ impl SpaceTask {
                     party,
                     peer,
                 };
-                // A private space is one that has a read key (03 §1.2).
-                let is_private = self.read_key.is_some();
                 let check: Check = match in_carry_space {
                     true => Vetter::vet_in_carry_space,
                     false => Vetter::vet,
                 };
                 self.under_way.push(Box::pin(async move {
-                    let outcomes = shared.pool.check(check, from, is_private, versions, micros);
+                    let outcomes = shared.pool.check(check, from, versions, micros);
                     let outcomes = outcomes.await;
                     let outcomes = outcomes.unwrap_or_else(|_| {
                         tracing::error!(count, "versions could not be checked and are dropped");

@@ -279,10 +279,7 @@ impl Host {
                 in_carry_space,
                 ..
             } => {
-                let space = engine::Space {
-                    id: self.space.id(),
-                    is_private: self.space.is_private(),
-                };
+                let space = self.space.id();
                 let check = match in_carry_space {
                     true => Vetter::vet_in_carry_space,
                     false => Vetter::vet,

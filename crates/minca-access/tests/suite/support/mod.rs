@@ -5,7 +5,7 @@ pub mod histories;
 pub mod model;
 pub mod tale;
 
-use minca_access::{Event, Kind, NoEvent, Space, event_of};
+use minca_access::{Event, Kind, NoEvent, event_of};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{MESSAGE_DEPTH, Object, Value};
@@ -28,13 +28,10 @@ pub(crate) fn read(value: &serde_json::Value) -> Value {
 }
 
 /// One of the vectors' spaces.
-pub(crate) fn space(vectors: &serde_json::Value, name: &str) -> Space {
+pub(crate) fn space(vectors: &serde_json::Value, name: &str) -> ContentId {
     let space = &vectors["spaces"][name];
     let id = space["id"].as_str().expect("an id");
-    Space {
-        id: ContentId::parse(id).expect("a space id"),
-        is_private: space["constitution"]["visibility"] == "private",
-    }
+    ContentId::parse(id).expect("a space id")
 }
 
 /// An account for versions nobody signed.
@@ -43,11 +40,8 @@ pub(crate) fn account() -> Did {
 }
 
 /// A space for versions nobody signed.
-pub(crate) fn some_space() -> Space {
-    Space {
-        id: ContentId::of(b"some space"),
-        is_private: false,
-    }
+pub(crate) fn some_space() -> ContentId {
+    ContentId::of(b"some space")
 }
 
 /// A retained version as if it had passed 02 §9, steps 1 to 6, in
@@ -58,7 +52,7 @@ pub(crate) fn checked(collection: &str, key: &str, body: Value) -> Checked {
     let version = Object::from([
         ("author", Value::from(&*author.to_string())),
         ("collection", collection.into()),
-        ("space", (&*some_space().id.to_string()).into()),
+        ("space", (&*some_space().to_string()).into()),
         ("createdAt", "2026-01-02T03:04:05.000Z".into()),
         ("key", key.into()),
         ("seq", 0u32.into()),
