@@ -14,13 +14,14 @@ use crate::served::holdfast;
 const DESCRIBE: &str = "GET /.well-known/minca-host";
 
 /// The HTTP version and headers of requests that did not come directly from this machine.
-const REMOTE: [&str; 11] = [
+const REMOTE: [&str; 12] = [
     "HTTP/1.1\r\nHost: 127.0.0.1\r\nForwarded: for=192.0.2.1",
     "HTTP/1.1\r\nHost: 127.0.0.1\r\nX-Forwarded-For: 127.0.0.1",
     "HTTP/1.1\r\nHost: 127.0.0.1\r\nX-Forwarded-Proto: https",
     "HTTP/1.1\r\nHost: 127.0.0.1\r\nVia: 1.1 proxy",
     "HTTP/1.1\r\nHost: 127.0.0.1\r\nX-Real-IP: 192.0.2.1",
     "HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: Upgrade",
+    "HTTP/1.1\r\nConnection: close\r\nHost: 127.0.0.1",
     "HTTP/1.0\r\nHost: 127.0.0.1:4440",
     "HTTP/1.1\r\nHost: 192.0.2.1:4440",
     "HTTP/1.1\r\nHost: localhost.example.com",

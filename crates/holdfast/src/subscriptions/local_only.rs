@@ -64,6 +64,16 @@ fn remote_evidence(request: &Request) -> Option<&'static str> {
     } else if headers.get(CONNECTION).is_some_and(is_upgrade) {
         // The usual nginx WebSocket configuration sets this on every request.
         Some("has `Connection: upgrade`, which WebSocket proxies add")
+    } else if headers
+        .get(CONNECTION)
+        .is_some_and(|value| value == "close")
+        && headers
+            .keys()
+            .find(|name| [CONNECTION, HOST].contains(name))
+            == Some(&CONNECTION)
+    {
+        // nginx's `map $http_upgrade` recipe. Direct clients such as scripts send Host first.
+        Some("has `Connection: close` ahead of its Host header, as nginx sends it")
     } else if !headers.contains_key(HOST) || !headers.get_all(HOST).iter().all(is_loopback) {
         Some("does not name localhost or a loopback address in its Host header")
     } else {
