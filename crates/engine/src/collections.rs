@@ -7,6 +7,9 @@ use minca_sync::run::Run;
 use minca_sync::shallow::{Depth, Sums};
 use minca_sync::sum::Sum;
 
+/// `sys.*` collections repeated in every hello, at most, when the others are named in rotation.
+pub(crate) const MAX_PINNED: usize = 100;
+
 /// The sum of every collection with at least one committed version.
 #[derive(Debug, Default)]
 pub(crate) struct Collections {
@@ -60,8 +63,8 @@ impl Collections {
         if self.sums.len() <= MAX_HELLO_COLLECTIONS {
             return all.collect();
         }
-        let (mut named, others): (Vec<_>, Vec<_>) = all.partition(|(name, _)| is_system(name));
-        named.truncate(MAX_HELLO_COLLECTIONS);
+        let (mut named, mut others): (Vec<_>, Vec<_>) = all.partition(|(name, _)| is_system(name));
+        others.extend(named.drain(named.len().min(MAX_PINNED)..));
         let room = (MAX_HELLO_COLLECTIONS - named.len()).min(others.len());
         let begin = from.checked_rem(others.len()).unwrap_or_default();
         named.extend(others.into_iter().cycle().skip(begin).take(room));

@@ -247,11 +247,12 @@ impl Engine {
     }
 
     /// Ingests the versions that a disconnected peer had already sent: a client counts a write as
-    /// kept once it is sent, and may then exit (05 §9). The work limit still applies.
+    /// kept once it is sent, and may then exit (05 §9). Only members may exceed the work limit.
     pub(crate) fn drain_inbox(&mut self, id: PeerId, now: Millis) {
         let payer = self.payer(id);
-        while self.allowances.free_at(&payer) <= now
-            && self.intake.bytes <= self.config.intake_bytes
+        let is_named = self.is_named(id);
+        while (is_named || self.allowances.free_at(&payer) <= now)
+            && self.intake.bytes <= 2 * self.config.intake_bytes
             && let Some(peer) = self.peers.get_mut(&id)
             && let Some((message, bytes)) = peer.inbox.pop_front()
         {

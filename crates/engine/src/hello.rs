@@ -7,6 +7,7 @@
 use minca_sync::message::{Hello, MAX_HELLO_COLLECTIONS, Message, is_system, write_hello};
 
 use crate::Engine;
+use crate::collections::MAX_PINNED;
 use crate::config::EngineConfig;
 use crate::event::{Count, Millis, PeerId, PeerMessage};
 use crate::peer::Peer;
@@ -216,12 +217,17 @@ impl Engine {
             let holds = self.taking.holds();
             let sums = self.collections.fingerprints(holds, depth, self.hello_from);
             let system = sums.iter().filter(|(name, _)| is_system(name)).count();
+            let system = system.min(MAX_PINNED);
             let rotating = sums.len() - system;
             let hello = self.enveloped(|out| write_hello(out, holds, sums, reply));
             self.hello_from = self.hello_from.wrapping_add(rotating);
             self.send_enveloped(id, hello);
             named += rotating;
-            if rotating == 0 || system + named >= self.collections.len() {
+            let is_full = self
+                .peers
+                .get(&id)
+                .is_none_or(|peer| peer.unsent > self.config.unsent_bytes);
+            if is_full || rotating == 0 || system + named >= self.collections.len() {
                 break;
             }
         }

@@ -39,7 +39,7 @@ pub struct Memory {
 impl Engine {
     /// What this space takes in memory, about. Goes through all peers.
     pub fn memory(&self) -> Memory {
-        let spare = self.item_sets.spare_bytes() + self.waiting.unnamed_memory();
+        let spare = self.item_sets.spare_bytes() + self.waiting.strangers_memory();
         let kept = ENGINE
             + self.judge.bytes()
             + self.collections.len() * COLLECTION
@@ -57,7 +57,7 @@ impl Engine {
     /// Frees idle item caches and strangers' waiting versions.
     pub(crate) fn give_back(&mut self, now: Millis) {
         self.item_sets.close(now);
-        self.waiting.evict_unnamed();
+        self.waiting.evict_strangers();
     }
 
     /// Bytes of messages being taken in above which no other is begun.

@@ -328,8 +328,10 @@ impl Engine {
             return;
         };
         let mut need = session.need;
-        let is_on_its_way =
-            self.is_read_back && !is_access_collection(&Text::from(session.collection.as_str()));
+        // A reversed session must fetch, since the peer takes its end as confirmation.
+        let is_on_its_way = self.is_read_back
+            && self.node < peer.did
+            && !is_access_collection(&Text::from(session.collection.as_str()));
         if is_on_its_way || !self.taking.asks_for(&session.collection) {
             need.clear();
         }

@@ -103,7 +103,9 @@ impl Engine {
             id: version.id(),
             root: candidate.vetted.checked.root,
             invite: event.and_then(|event| match &event.as_ref().ok()?.kind {
-                Kind::Assign { via_invite, .. } => *via_invite,
+                Kind::Assign { via_invite, .. } => {
+                    via_invite.filter(|_| !self.judge.names(&candidate.vetted.checked.root))
+                }
                 _ => None,
             }),
             record_seq: event.is_none().then(|| version.seq()),

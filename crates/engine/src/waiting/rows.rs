@@ -12,7 +12,7 @@ pub struct WaitingRow {
     pub id: ContentId,
     /// The account it was written for.
     pub root: Did,
-    /// For a join, the key of the invite it uses.
+    /// For the join of a new account, the key of the invite it uses.
     pub invite: Option<Did>,
     /// Its `seq`; `None` for an access change.
     pub record_seq: Option<u64>,

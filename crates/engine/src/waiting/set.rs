@@ -17,6 +17,11 @@ const DEPENDENCY_MEMORY: usize = 144;
 /// history does not name share `None`.
 type Owner = Option<Did>;
 
+/// Joins are charged to their invite, whose holder can sign them for any number of accounts.
+fn owner(row: &WaitingRow) -> Owner {
+    row.invite.or(Some(row.root))
+}
+
 /// Eviction order within a share: records before access changes, then the highest `seq`, then
 /// the earliest arrival. This keeps the versions closest to being storable, so each resend of
 /// an oversized history advances by a full set.
@@ -108,14 +113,14 @@ impl WaitingSet {
         self.shares.values().map(|share| share.memory).sum()
     }
 
-    /// The part of [`Self::memory`] that [`Self::evict_unnamed`] frees.
-    pub(crate) fn unnamed_memory(&self) -> usize {
-        self.shares.get(&None).map_or(0, |share| share.memory)
+    /// The part of [`Self::memory`] that [`Self::evict_strangers`] frees.
+    pub(crate) fn strangers_memory(&self) -> usize {
+        self.strangers().map_or(0, |share| share.memory)
     }
 
-    /// Evicts all entries of unnamed accounts, so strangers cannot pin memory.
-    pub(crate) fn evict_unnamed(&mut self) {
-        while let Some(id) = self.shares.get(&None).and_then(Share::first) {
+    /// Evicts all entries that may be strangers', so they cannot pin memory.
+    pub(crate) fn evict_strangers(&mut self) {
+        while let Some(id) = self.strangers().and_then(Share::first) {
             self.remove(&id);
         }
     }
@@ -250,7 +255,7 @@ impl WaitingSet {
             let Some(mut entry) = self.take_entry(&id) else {
                 continue;
             };
-            entry.owner = Some(entry.row.root);
+            entry.owner = owner(&entry.row);
             if entry.row.missing.is_empty() {
                 self.ready.insert(id);
             }
@@ -332,6 +337,13 @@ impl WaitingSet {
         }
     }
 
+    /// The unnamed share, where it has its own limit because anyone can add to it.
+    fn strangers(&self) -> Option<&Share> {
+        self.shares
+            .get(&None)
+            .filter(|_| self.unnamed_limit < self.limit)
+    }
+
     fn dependents(&self, dependency: ContentId) -> impl Iterator<Item = ContentId> {
         let digest = *dependency.digest();
         let edges = self.edges.range((digest, [0; 32])..=(digest, [0xff; 32]));
@@ -340,7 +352,7 @@ impl WaitingSet {
 
     /// Evicts from the largest share, so one account cannot push out a smaller one's versions.
     fn next_to_evict(&self) -> Option<ContentId> {
-        let share = match self.shares.get(&None) {
+        let share = match self.strangers() {
             Some(unnamed) if unnamed.cost > self.unnamed_limit => unnamed,
             _ if self.cost > self.limit => self.shares.values().max_by_key(|share| share.cost)?,
             _ => return None,
@@ -362,7 +374,7 @@ impl WaitingSet {
         self.arrivals += 1;
         self.put_entry(Box::new(Entry {
             sender,
-            owner: is_named.then_some(row.root),
+            owner: owner(&row).filter(|_| is_named),
             rank: (Reverse(row.record_seq), self.arrivals),
             unresolved,
             row,

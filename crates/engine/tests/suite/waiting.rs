@@ -3,7 +3,7 @@
 use engine::{EngineConfig, Event, PeerId, PeerMessage, Stall};
 use minca_record::json::Object;
 use minca_sync::message::{Message, Want};
-use testkit::pen::{Draft, Pen, id_of, key, space, stub_of};
+use testkit::pen::{Draft, Pen, id_of, key, private_space, space, stub_of};
 use testkit::shapes::Shape;
 
 use crate::support::host::Host;
@@ -126,6 +126,20 @@ fn neither_strangers_nor_a_larger_account_evict_a_members_versions() {
     assert!(host.engine.waiting().0 < count, "strangers pin no memory");
     send(&mut host, &firsts);
     assert_eq!(host.rows.versions.len(), 20);
+}
+
+#[test]
+fn memory_pressure_spares_a_new_member_of_a_private_space() {
+    let space = private_space(&[&key(1)], &[], &key(7).did());
+    let mut host = Host::new(key(900).did(), &space);
+    host.join(1, key(1).did());
+    let assignment = Pen::new(key(1), &space).assign(&key(2).did(), "guest", true, &[]);
+    let record =
+        Pen::new(key(2), &space).write_seeing(&Draft::first("a", "one"), &[id_of(&assignment)]);
+    send(&mut host, &[record]);
+    host.event(Event::GiveBack);
+    send(&mut host, &[assignment]);
+    assert_eq!(host.rows.versions.len(), 2);
 }
 
 #[test]
