@@ -36,8 +36,9 @@ const BIG: usize = 1 << 20;
 /// How many of those at once, at most (04 §7.2); and on no more than half of the cores, as one
 /// can take a second of them, in which everybody else's messages wait.
 const BIG_AT_ONCE: usize = 4;
-/// Messages that may wait for a connection's task. The link's window bounds their bytes.
-const MESSAGES_WAITING: usize = 4_096;
+/// Messages that may wait for a connection's task. It holds a full link window of the smallest
+/// sync messages, so a burst gets backpressure instead of a close.
+const MESSAGES_WAITING: usize = link::INBOUND_WINDOW / 64;
 
 /// Where long messages are parsed, and room for those that take many times their size then.
 #[derive(Debug)]
