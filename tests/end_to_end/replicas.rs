@@ -73,6 +73,8 @@ impl Site {
             format!("--lease-seconds={lease_seconds}"),
             format!("--log-filter={HEARD}"),
             "--hosting-enabled=true".to_owned(),
+            // Tests poll by dialling.
+            "--limits-new-per-address-per-second=1000".to_owned(),
         ];
         let flags = flags.each_ref().map(String::as_str);
         Process::start(&self.folder.path().join(name), &flags)

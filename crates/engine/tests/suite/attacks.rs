@@ -220,9 +220,12 @@ fn no_hello_names_more_collections_than_are_read_and_all_are_named_in_turn() {
         host.join(peer, key(peer).did());
         let said = host.take_sent(peer);
         let hellos = hellos(&said);
-        assert_eq!(hellos.len(), 1, "one that is read");
-        assert!(hellos[0].sums.len() <= 1_000);
-        named.extend(hellos[0].sums.keys().map(ToString::to_string));
+        let pages = if key(peer).did() < host.node { 2 } else { 1 };
+        assert_eq!(hellos.len(), pages);
+        for hello in hellos {
+            assert!(hello.sums.len() <= 1_000);
+            named.extend(hello.sums.keys().map(ToString::to_string));
+        }
     }
     assert_eq!(named.len(), 1_100);
 }

@@ -150,15 +150,17 @@ async fn a_space_in_use_gives_back_what_it_can_have_again() {
     let mut host = running(1).await;
     let space = &spaces(&host, 1).await[0];
     host.front.join(1, space.id(), key(1).did()).await;
-    let mut pen = Pen::new(key(1), space);
-    let first = pen.write(&Draft::first("a", "one"));
-    // It waits for the first, and is forgotten.
-    let edit = pen.write(&Draft::after(&first, Some(&"x".repeat(60_000))));
-    host.front.push(1, &edit).await;
+    // A stranger's versions wait for an access change that names it, and can be evicted.
+    let mut stranger = Pen::new(key(999), space);
+    let changes: Vec<_> = (0..200)
+        .map(|n| stranger.remove(&key(n).did(), &[]))
+        .collect();
+    host.front.send_versions(1, &changes).await;
     let given_back = host.metrics.memory_freed.with_label_values(&["given-back"]);
     eventually!(given_back.get() > 0);
-    host.front.send_versions(1, &[first, edit]).await;
-    assert_eq!(host.front.next_stored(1).await.len(), 2);
+    let record = Pen::new(key(1), space).write(&Draft::first("a", "one"));
+    host.front.push(1, &record).await;
+    assert_eq!(host.front.next_stored(1).await, [id_of(&record)]);
 }
 
 #[tokio::test]

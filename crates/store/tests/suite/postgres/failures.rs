@@ -239,7 +239,7 @@ async fn a_value_that_only_postgres_refuses_is_cut_out_and_the_rest_lands() {
     let (other, _) = carry(&*store, 2).await;
     // Texts of Postgres hold no U+0000. No version of the protocol's has one there.
     let refused = VersionRow {
-        collection: "no\0tes".to_owned(),
+        key: "no\0tes".to_owned(),
         ..version(2)
     };
     let good = [version(1), version(3), version(4)].map(|row| keeping(vec![row]));
