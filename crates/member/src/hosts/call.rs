@@ -32,7 +32,7 @@ const WAIT: Duration = Duration::from_secs(30);
 pub const MAX_ANSWER: usize = 256 * 1024;
 
 /// What a host says of an error is cut off here, in characters.
-const MAX_WORDS: usize = 300;
+const MAX_WORDS: usize = 1_000;
 
 /// Why a call got no good answer.
 #[derive(Debug, Error)]

@@ -62,7 +62,7 @@ async fn what_an_error_says_is_cut_off() {
     let CallError::Refused { status, words, .. } = describe(Some(answer)).await else {
         panic!("no refusal");
     };
-    assert_eq!((status, words.len()), (400, 300));
+    assert_eq!((status, words.len()), (400, 1_000));
 }
 
 #[tokio::test]
