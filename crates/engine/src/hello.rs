@@ -5,6 +5,7 @@
 //! peer reconcile again for versions that are already in flight. Hellos therefore wait for a pause.
 
 use minca_sync::message::{Hello, MAX_HELLO_COLLECTIONS, Message, is_system, write_hello};
+use minca_sync::shallow::Depth;
 
 use crate::Engine;
 use crate::collections::MAX_PINNED;
@@ -24,8 +25,8 @@ const MAX_PAGES: usize = 32;
 /// Memory for collection names above which those from earlier hellos are dropped.
 const MAX_QUEUED_NAME_BYTES: usize = 2 << 20;
 
-/// How long a download counts as active after a `want`: a slow round trip.
-const WANT_INTERVAL: Millis = 500;
+/// A slow round trip: how long a peer's next request is expected after a message.
+const ROUND_TRIP: Millis = 500;
 
 /// When hellos are to be sent to one peer.
 #[derive(Debug)]
@@ -38,8 +39,8 @@ pub(crate) struct HelloSchedule {
     busy_until: Millis,
     /// When collections that a full-size hello omits may next be reconciled.
     next_full_comparison: Millis,
-    /// Whether any hello has been sent.
-    has_greeted: bool,
+    /// When the first hello was sent.
+    greeted_at: Option<Millis>,
 }
 
 impl HelloSchedule {
@@ -49,7 +50,7 @@ impl HelloSchedule {
             reply: None,
             busy_until: 0,
             next_full_comparison: 0,
-            has_greeted: false,
+            greeted_at: None,
         }
     }
 }
@@ -105,7 +106,7 @@ impl Engine {
     pub(crate) fn note_transfer(&mut self, id: PeerId, message: &PeerMessage, now: Millis) {
         let pause = match message {
             PeerMessage::Sync(Message::Versions(_) | Message::Reconcile(_)) => self.hello_delay(),
-            PeerMessage::Sync(Message::Want(_)) => self.hello_delay().max(WANT_INTERVAL),
+            PeerMessage::Sync(Message::Want(_)) => self.hello_delay().max(ROUND_TRIP),
             _ => return,
         };
         if let Some(peer) = self.peers.get_mut(&id) {
@@ -145,7 +146,12 @@ impl Engine {
             return;
         };
         if !hello.reply {
-            peer.hellos.reply.get_or_insert(now);
+            // The opening hellos cross, and ours already starts an initiating peer's sessions. A reply
+            // right behind it would make the peer repeat them and download everything twice.
+            let repeats_greeting = !initiates && hello.depth == Depth::Full;
+            let greeted_at = peer.hellos.greeted_at.filter(|_| repeats_greeting);
+            let earliest = greeted_at.map_or(now, |at| at + ROUND_TRIP);
+            peer.hellos.reply.get_or_insert(earliest.max(now));
         }
         let reply_at = peer.reply_at(&self.config);
         let replies_now = reply_at.is_some_and(|at| at <= now || differing.is_empty());
@@ -209,7 +215,8 @@ impl Engine {
             peer.hellos.announcement = now + self.config.hello_interval;
         }
         // A peer that initiates learns of collections only from hellos, so it gets all pages at first.
-        let is_first = !std::mem::replace(&mut peer.hellos.has_greeted, true);
+        let is_first = peer.hellos.greeted_at.is_none();
+        peer.hellos.greeted_at.get_or_insert(now);
         let pages = if is_first && !initiates { MAX_PAGES } else { 1 };
         let depth = peer.depth;
         let mut named = 0;

@@ -140,3 +140,13 @@ fn long_collection_names_lower_the_hello_rate() {
     }
     assert!(host.limited("hellos") > 0);
 }
+
+#[test]
+fn the_reply_to_an_opening_hello_leaves_time_for_the_first_sessions() {
+    let (mut host, _) = host_and_pen(EngineConfig::default());
+    host.join(2, did_after(host.node, false));
+    host.hear_sync(2, hello(&[("app.note", None)], false));
+    assert_eq!(hellos(&mut host), [false]);
+    advance(&mut host, 500);
+    assert_eq!(hellos(&mut host), [true]);
+}

@@ -346,6 +346,7 @@ fn the_peer_whose_did_sorts_first_initiates_and_the_other_replies_once() {
     let mut host = Host::new(higher, &space);
     host.join(1, lower);
     host.take_sent(1);
+    host.now += 1_000;
     let hello = |reply| {
         Message::Hello(Hello {
             holds: Holds::All,

@@ -46,6 +46,8 @@ impl Club {
         // The founder's own device changes who may do what.
         club.host.join(1, key(1).did());
         club.host.take_sent(1);
+        // Past the delay for a reply to an opening hello.
+        club.host.now += 500;
         club
     }
 
