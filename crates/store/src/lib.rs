@@ -6,7 +6,7 @@
 //! that only believes it still owns a shard can't write.
 //!
 //! [`Subscriptions`] is what hosting keeps beside them: it belongs to no shard, and any process
-//! writes it. [`Reasons`] is what they ask to have held, [`Wakes`] what they want to be told of.
+//! writes it. [`Reasons`] is what they ask to have held.
 //! [`AuditTrail`] is what the operator asked.
 //!
 //! [`SqliteStore`] keeps them in one file, which a [`SqliteReader`] reads beside it;
