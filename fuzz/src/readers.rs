@@ -14,8 +14,8 @@ use minca_record::note::UnverifiedNote;
 use minca_record::one_per::{OnePerKey, derived_key};
 use minca_record::record_key::is_record_key;
 use minca_record::rules::{FirstVersion, Sight, check_final, check_rules};
-use minca_record::topics::{TagKey, tags};
-use minca_record::version::{MAX_TAGS, Version};
+use minca_record::topics::{MAX_TAGS, TagKey, tags};
+use minca_record::version::Version;
 use minca_sync::who::shown_note;
 
 const SPACE: ContentId = ContentId::from_digest([7; 32]);

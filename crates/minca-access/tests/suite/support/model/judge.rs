@@ -112,6 +112,13 @@ impl Model {
         self.merge(&(set & valid), views)
     }
 
+    /// The state as the writer of a record with this `seen` saw it (`seenAs`).
+    #[allow(dead_code, reason = "used by the history fuzz target")]
+    pub fn seen_as(&self, seen: &[minca_record::content_id::ContentId]) -> Option<State> {
+        let seen = self.closure(seen)?;
+        Some(self.merge_valid_among(&seen, &seen))
+    }
+
     fn covers_record(&self, event: usize, record: &Probe) -> bool {
         let (key, collection) = (account(record.author), Text::from(&*record.collection));
         let cutoff = &self.events[event].cutoff;
