@@ -9,7 +9,7 @@ use crate::event::{Effect, JobId, Millis, PeerId, StoreFailure};
 use crate::item_sets::SetKey;
 use crate::rows::{Found, Wanted};
 
-/// What a read is for.
+/// The purpose of a store read.
 #[derive(Debug)]
 pub(crate) enum ReadFor {
     /// Rows that candidates name.

@@ -36,7 +36,7 @@ pub struct Vetted {
     /// The access event it yields, or why none; `None` outside the access
     /// collections. Invites and fork proofs hold signatures of their own.
     pub event: Option<Result<Arc<Event>, NoEvent>>,
-    /// What it defines, in `sys.collection`.
+    /// The definition it carries, in `sys.collection`.
     pub definition: Option<DefinitionStatus>,
 }
 

@@ -216,7 +216,7 @@ impl UnverifiedNote {
     }
 }
 
-/// What a note's signature is over (01 §7.1): the note without `sig`, in canonical form.
+/// The bytes a note's signature covers (01 §7.1): the note without `sig`, in canonical form.
 fn signed_bytes(note: &Object) -> Vec<u8> {
     let mut signed = Vec::new();
     note.write_canonical_without(&["sig"], &mut signed);

@@ -173,7 +173,7 @@ pub(crate) fn file_upload(rows: Vec<UploadColumns>) -> Result<Option<FileUpload>
     Ok(found)
 }
 
-/// What a space's row says of its door.
+/// A space's read policy, from its row.
 pub(crate) fn door_of(row: Option<Option<String>>) -> Result<Option<Door>, StoreError> {
     let read_key = row.as_ref().and_then(Option::as_deref);
     let is_private = read_key.is_some();

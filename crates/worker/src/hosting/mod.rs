@@ -67,7 +67,7 @@ pub(crate) struct Carrying {
     locks: CarryLocks,
 }
 
-/// What is to be looked at. Bounded by the number of shards and open spaces.
+/// Pending work. Bounded by the number of shards and open spaces.
 #[derive(Debug, Default)]
 struct Told {
     /// Shards whose carry spaces may have passes to be read.

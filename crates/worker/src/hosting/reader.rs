@@ -14,7 +14,7 @@ use minca_record::did::Did;
 
 use crate::opening::read_constitution;
 
-/// What opens a carry space's records: one for each subscription that has it attached.
+/// Keys to a carry space's records: one for each subscription that has it attached.
 pub(super) type Readers = Arc<[CarrySpace]>;
 
 /// Makes the readers of a carry space that is attached so. One whose invite isn't good by the rules

@@ -1,4 +1,4 @@
-//! What subscriptions ask for is held and served, and what they ask for no more isn't.
+//! A space is hosted and served only while a subscription references it.
 
 mod carrier;
 mod holding;
