@@ -25,6 +25,7 @@ mod postgres;
 mod refusing;
 mod replicas;
 mod restoring;
+mod rollback;
 mod room;
 mod segments;
 mod served;

@@ -12,8 +12,9 @@ use minca_record::json::{Object, Value};
 use minca_record::segment::SegmentName;
 use object_store::path::{Path, PathPart};
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
-use store::SegmentKey;
+use store::{RecoveryStore, SegmentKey};
 
+use crate::checkpoint::Checkpointer;
 use crate::error::BucketError;
 use crate::keys::{self, WriterId};
 use crate::objects::Objects;
@@ -32,6 +33,7 @@ pub(crate) const DOCUMENT_FORMAT: u64 = 1;
 pub struct Bucket {
     store: Arc<dyn Objects>,
     prefix: Path,
+    checkpointer: Option<Arc<Checkpointer>>,
 }
 
 /// A segment found in the bucket.
@@ -63,7 +65,28 @@ impl Bucket {
     /// empty prefix is none.
     pub fn new(store: Arc<dyn Objects>, prefix: &str) -> Result<Self, BucketError> {
         let prefix = Path::parse(prefix).map_err(|_| BucketError::Prefix)?;
-        Ok(Self { store, prefix })
+        Ok(Self {
+            store,
+            prefix,
+            checkpointer: None,
+        })
+    }
+
+    /// Precedes every deletion, and every write of a segment, space or subscription, with a
+    /// checkpoint. They fail once `store` was rolled back; its detector must be armed. `is_shared`
+    /// says whether other processes write to the same database.
+    #[must_use]
+    pub fn with_checkpoints(mut self, store: Arc<dyn RecoveryStore>, is_shared: bool) -> Self {
+        self.checkpointer = Some(Arc::new(Checkpointer::new(store, is_shared)));
+        self
+    }
+
+    /// Call between reading rows and changing the bucket based on them.
+    pub(crate) async fn checkpoint(&self) -> Result<(), BucketError> {
+        match &self.checkpointer {
+            Some(checkpointer) => Box::pin(checkpointer.advance(self)).await,
+            None => Ok(()),
+        }
     }
 
     /// Puts a segment under its store writer's prefix, and gives its name: the same
@@ -77,6 +100,7 @@ impl Bucket {
     ) -> Result<SegmentName, BucketError> {
         let bytes = bytes.into();
         let name = SegmentName::of(counter, &bytes);
+        self.checkpoint().await?;
         self.put(&keys::segment(space, writer, &name.to_string()), bytes)
             .await?;
         Ok(name)
@@ -169,6 +193,7 @@ impl Bucket {
         record.insert("at", whole(at));
         record.insert("why", "removed");
         record.insert("writers", writers);
+        self.checkpoint().await?;
         self.put(&keys::purge_record(space), record.canonical())
             .await
     }
@@ -268,6 +293,9 @@ impl Bucket {
     /// Deletes an object; one that isn't there is no error.
     pub(crate) async fn delete(&self, key: &str) -> Result<(), BucketError> {
         let path = self.path(key);
+        if !key.starts_with(keys::PROBE) {
+            self.checkpoint().await?;
+        }
         let deleted = self.store.delete(&path).await;
         match deleted.map_err(|error| BucketError::of(error, &path)) {
             Err(BucketError::NotFound) => Ok(()),
@@ -283,6 +311,9 @@ impl Bucket {
         folder: &str,
     ) -> Result<(), BucketError> {
         let paths: Vec<_> = keys.map(|key| Ok(self.path(&key))).collect();
+        if !paths.is_empty() {
+            self.checkpoint().await?;
+        }
         let mut deleted = self.store.delete_stream(stream::iter(paths).boxed());
         while let Some(one) = deleted.next().await {
             match one.map_err(|error| BucketError::of(error, &self.path(folder))) {

@@ -172,6 +172,7 @@ impl Bucket {
         if there.is_some_and(|revision| revision > carried.revision) {
             return Ok(false);
         }
+        self.checkpoint().await?;
         self.put(&keys::carried(&carried.space), carried.to_document()?)
             .await?;
         Ok(true)

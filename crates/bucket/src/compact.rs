@@ -105,7 +105,7 @@ impl Compaction {
             }
             match left_over(store, bucket, space, segment, &removed).await? {
                 LeftOver::Known(row) => worth_it.push(row),
-                LeftOver::Unknown => unknown += 1,
+                LeftOver::Unknown | LeftOver::Unreadable => unknown += 1,
                 LeftOver::Gone => {}
             }
         }
@@ -197,16 +197,18 @@ impl Compaction {
 }
 
 /// A segment in the bucket that the store doesn't know of.
-enum LeftOver {
+pub(crate) enum LeftOver {
     /// The store has all that it holds.
     Known(SegmentRow),
-    /// The store lacks some of it, or it can't be read.
+    /// The store lacks some of it.
     Unknown,
+    /// It cannot be parsed.
+    Unreadable,
     /// It was deleted, and an old listing has it.
     Gone,
 }
 
-async fn left_over(
+pub(crate) async fn left_over(
     store: &dyn Store,
     bucket: &Bucket,
     space: &ContentId,
@@ -216,14 +218,14 @@ async fn left_over(
     let read = bucket.get_segment(space, &segment.writer, &segment.name);
     let bytes = match read.await {
         Ok(bytes) => bytes,
-        Err(BucketError::BadSegment) => return Ok(LeftOver::Unknown),
+        Err(BucketError::BadSegment) => return Ok(LeftOver::Unreadable),
         Err(BucketError::NotFound) => return Ok(LeftOver::Gone),
         Err(error) => return Err(error.into()),
     };
     let mut versions = Vec::new();
     let came: Option<Vec<Came>> = read_segment(&bytes).iter().map(Came::read).collect();
     let Some(came) = came else {
-        return Ok(LeftOver::Unknown);
+        return Ok(LeftOver::Unreadable);
     };
     for some in came.chunks(READ_AT_ONCE) {
         let mut wanted = Wanted {

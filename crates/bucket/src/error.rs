@@ -3,7 +3,7 @@
 use object_store::path::Path;
 
 /// Why the bucket did not do what it was asked. No message holds a key.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum BucketError {
     /// The prefix can't come before keys.
     #[error("expected a bucket prefix of parts separated by single `/`, none of them `.` or `..`")]
@@ -28,6 +28,9 @@ pub enum BucketError {
     /// A document of the host's is not one.
     #[error("a document in the bucket is not what it should be: {0}")]
     BadDocument(&'static str),
+    /// The database could not record the checkpoint that precedes a change. Worth retrying.
+    #[error("the bucket was not changed because {0}")]
+    Checkpoint(String),
 }
 
 impl BucketError {

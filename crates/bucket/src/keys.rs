@@ -85,6 +85,10 @@ pub(crate) fn space_of_document(name: &str) -> Option<ContentId> {
     ContentId::parse(name.strip_suffix(DOCUMENT)?).ok()
 }
 
+pub(crate) fn checkpoint(slot: u64) -> String {
+    format!("{HOST}/checkpoint/{slot}")
+}
+
 /// Where a bucket is tried out. Nothing there says anything about the host.
 pub(crate) const PROBE: &str = "host/probe";
 

@@ -11,6 +11,7 @@ mod bucket;
 mod came;
 mod carried;
 mod check;
+mod checkpoint;
 mod compact;
 mod delete;
 mod error;
@@ -22,6 +23,7 @@ mod multipart;
 mod objects;
 mod probe;
 mod proving;
+mod reconciliation;
 pub mod remote;
 mod segmenter;
 mod subscriptions;
@@ -35,6 +37,7 @@ pub use bucket::{Bucket, ListedSegment, MAX_SEGMENT_BYTES};
 pub use came::Came;
 pub use carried::{Carried, list_space};
 pub use check::{Check, CheckError};
+pub use checkpoint::CheckpointStatus;
 pub use compact::{Compacted, Compaction};
 pub use delete::delete_space;
 pub use error::BucketError;
@@ -46,6 +49,9 @@ pub use probe::{ProbeError, ProbeStep};
 pub use proving::{
     Difference, FileFault, Mend, Mended, Pace, Progress, Proof, SegmentFault, What, mend_files,
     mend_space, prove_only_files, prove_space,
+};
+pub use reconciliation::{
+    UnrecordedSegments, forget_missing_segments, schedule_restore, unrecorded_segments,
 };
 pub use remote::RemoteBucket;
 pub use segmenter::{DEFAULT_SEGMENT_BYTES, PackedSegment, Segmenter};

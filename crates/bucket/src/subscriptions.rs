@@ -133,6 +133,7 @@ impl Bucket {
         }
         let document = document::write(subscription, Some((secret, nonce)));
         let document = document.map_err(|_| BucketError::BadDocument("expected less to seal"))?;
+        self.checkpoint().await?;
         self.put(&name, document).await?;
         Ok(true)
     }

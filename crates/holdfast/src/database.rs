@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use store::postgres::{Migrated, migrate};
 use store::{
-    AuditTrail, HostingStore, OpenError, PostgresStore, SqliteReader, SqliteStore, Store,
-    lock_folder,
+    AuditTrail, HostingStore, OpenError, PostgresStore, RecoveryStore, SqliteReader, SqliteStore,
+    Store, lock_folder,
 };
 
 use crate::config::{Config, StoreConfigError};
@@ -45,6 +45,7 @@ pub struct Database {
     /// The same.
     hosting: Arc<dyn HostingStore>,
     audit: Arc<dyn AuditTrail>,
+    recovery: Arc<dyn RecoveryStore>,
     /// Whether other processes may write to it.
     is_shared: bool,
     /// Locked for as long as it is open. SQLite's store has the lock itself.
@@ -84,7 +85,7 @@ impl Database {
     }
 
     fn of(
-        store: impl Store + HostingStore + AuditTrail,
+        store: impl Store + HostingStore + AuditTrail + RecoveryStore,
         folder: Option<File>,
         is_shared: bool,
     ) -> Database {
@@ -92,6 +93,7 @@ impl Database {
         Database {
             hosting: Arc::clone(&store) as Arc<dyn HostingStore>,
             audit: Arc::clone(&store) as Arc<dyn AuditTrail>,
+            recovery: Arc::clone(&store) as Arc<dyn RecoveryStore>,
             store,
             is_shared,
             folder,
@@ -116,6 +118,11 @@ impl Database {
     /// The operator's calls.
     pub fn audit(&self) -> &Arc<dyn AuditTrail> {
         &self.audit
+    }
+
+    /// Rollback detection and recovery.
+    pub fn recovery(&self) -> &Arc<dyn RecoveryStore> {
+        &self.recovery
     }
 
     /// Closes it, and gives the data folder back.

@@ -12,7 +12,7 @@ use hosting::policy::Policy;
 use minca_record::did::Did;
 use minca_record::signing::SigningKey;
 use prometheus::Registry;
-use store::{Holder, Shard, Store, StoreError};
+use store::{Shard, Store, StoreError};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -28,6 +28,11 @@ use crate::metrics_server::{LateRoutes, MetricsServer, NotReady, serve_until};
 use crate::open_bucket::{OpenBucketError, open_bucket};
 use crate::private_file;
 use crate::subscriptions::{self, Hosting, SpacesChanged, Upkeep, UpkeepParts};
+
+mod rollback;
+
+pub use rollback::Failure;
+use rollback::ProcessState;
 
 /// How front-end and worker of one process are joined.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,6 +74,9 @@ pub enum HostError {
          drop this host: run `holdfast restore` first, or check the database and bucket settings"
     )]
     NeedsRestore,
+    /// The check for a database rollback failed, or the recovery from one.
+    #[error("the database could not be reconciled with the bucket: {0:#}")]
+    Recovery(anyhow::Error),
     /// The port can't be had.
     #[error("can't listen on {address}: {source}")]
     Listen {
@@ -109,6 +117,8 @@ pub struct Host {
     worker: Arc<Worker>,
     upkeep: Option<Arc<Upkeep>>,
     database: Database,
+    bucket: Bucket,
+    process: ProcessState,
     stop_serving: watch::Sender<bool>,
     serving: JoinHandle<()>,
 }
@@ -119,6 +129,10 @@ impl Host {
     /// # Errors
     /// [`HostError`].
     pub async fn start(config: &Config, link: LinkKind) -> Result<Host, HostError> {
+        Host::start_with(config, ProcessState::new(link)?).await
+    }
+
+    async fn start_with(config: &Config, process: ProcessState) -> Result<Host, HostError> {
         let policy = config.hosting()?;
         let database = Database::open(config).await?;
         let store = Arc::clone(database.store());
@@ -135,7 +149,7 @@ impl Host {
         let bucket = open_bucket(config).await?;
         bucket.probe().await?;
         let (key, made) = open_key(config, &*store, &bucket).await?;
-        if lists_what_is_lost(&database, &bucket).await? {
+        if process.is_first_use(&database).await? && lists_what_is_lost(&database, &bucket).await? {
             return Err(HostError::NeedsRestore);
         }
         let did = key.did();
@@ -161,6 +175,7 @@ impl Host {
         let registry = Registry::new();
         let front_metrics = FrontMetrics::register(&registry)?;
         let worker_metrics = WorkerMetrics::register(&registry)?;
+        process.register(&registry)?;
         let late = Late::default();
         // Where other processes hold all leases, this one stands by, and is asked how it is.
         let (stop_serving, serving) = serve_operator(
@@ -169,11 +184,12 @@ impl Host {
             &late,
             Arc::clone(&addresses),
         );
-        let (front_end, worker_end) = match link {
+        let bucket = process.recover(config, &database, bucket).await?;
+        let (front_end, worker_end) = match process.link() {
             LinkKind::Channel => link::pair(),
             LinkKind::Encoded => link::encoded::pair(),
         };
-        let holder = Holder(random()?);
+        let holder = process.holder();
         let is_paused = is_paused(&config.data).map_err(HostError::Paused)?;
         let documents = bucket.clone();
         let policy = match policy {
@@ -201,7 +217,7 @@ impl Host {
             did,
             holder,
             stores,
-            bucket,
+            bucket.clone(),
             worker_end,
             worker_metrics,
         )
@@ -266,6 +282,8 @@ impl Host {
             worker,
             upkeep,
             database,
+            bucket,
+            process,
             stop_serving,
             serving,
         })

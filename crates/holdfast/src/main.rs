@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use holdfast::admin::{self, CarriedView};
 use holdfast::config::{Config, ConfigArgs, Environment, HostingConfig, Loaded};
-use holdfast::host::{Host, LinkKind};
+use holdfast::host::{Failure, Host, LinkKind};
 use holdfast::{
     bucket_check, bucket_pause, carry, database, explain, export, host_key, import, load, replay,
     restore, telemetry, verify,
@@ -64,8 +64,7 @@ enum Command {
 
 #[derive(Args)]
 struct RestoreArgs {
-    /// Spaces that the database holds too, as where it was brought back from before the bucket's
-    /// last segments
+    /// Restore every space, even if no difference from the bucket is found
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -261,6 +260,12 @@ async fn restore_command(loaded: &Loaded, all: bool) -> Result<ExitCode> {
             restored.subscriptions, restored.lost_subscriptions
         ))?;
     }
+    if restored.released > 0 {
+        say(&format!(
+            "{} spaces were removed after the database's backup and are no longer hosted.\n",
+            restored.released
+        ))?;
+    }
     if restored.deleting > 0 {
         say(&format!(
             "It also goes on deleting {} spaces whose deletion had begun.\n",
@@ -339,7 +344,7 @@ async fn serve(loaded: &Loaded) -> Result<ExitCode> {
     }
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let host = tokio::select! {
+    let mut host = tokio::select! {
         started = Host::start(&loaded.config, LinkKind::Channel) => started?,
         // It may stand by for another process for as long as that lives.
         _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
@@ -357,16 +362,22 @@ async fn serve(loaded: &Loaded) -> Result<ExitCode> {
         host.metrics_listening(),
         hosting_notice(&loaded.config.hosting, host.listening()),
     ))?;
-    let mut watch = tokio::time::interval(std::time::Duration::from_secs(1));
     loop {
-        tokio::select! {
+        let failure = tokio::select! {
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,
-            _ = watch.tick() => if let Some(why) = host.broken() {
-                tracing::error!(why, "the host can't go on");
-                break;
-            },
+            failure = host.failure() => failure,
+        };
+        if let Failure::Fatal(why) = failure {
+            tracing::error!(why, "the host can't go on");
+            break;
         }
+        host = tokio::select! {
+            restarted = Box::pin(host.restart(&loaded.config)) => restarted?,
+            // The next start resumes the recovery.
+            _ = terminate.recv() => return Ok(ExitCode::FAILURE),
+            _ = interrupt.recv() => return Ok(ExitCode::FAILURE),
+        };
     }
     tracing::info!("stopping");
     let is_broken = host.broken().is_some();

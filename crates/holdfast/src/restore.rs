@@ -1,15 +1,16 @@
-//! `holdfast restore`: has a database know the spaces that the bucket has and it hasn't.
+//! Merges the bucket's spaces and subscriptions into a database that was lost or rolled back.
 //!
-//! It takes moments, whatever the spaces hold: the host that starts after it reads each
-//! space back when somebody comes for it, and the others meanwhile.
+//! Runs as `holdfast restore`, and at start-up if the database is older than the bucket. It only
+//! schedules spaces for restore; the worker reads their segments. Every step can be repeated.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::Duration;
 
 use anyhow::{Result, bail};
-use bucket::{BucketError, Carried};
+use bucket::{Bucket, BucketError, Carried, schedule_restore, unrecorded_segments};
 use futures::StreamExt;
 use minca_record::content_id::ContentId;
-use store::{Lease, LostSpace, NewSpace, Shard, Store};
+use store::{Lease, LostSpace, NewSpace, Shard, Store, StoreError, TakeLease};
 
 use crate::carry::{new_holder, take_lease};
 use crate::clock::seconds_since_1970;
@@ -23,6 +24,9 @@ use crate::subscriptions;
 /// Spaces written to the database in one step.
 const PAGE: usize = 500;
 
+/// How often a process checks whether another one has finished the recovery.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
 /// What a restore came to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Restored {
@@ -32,6 +36,8 @@ pub struct Restored {
     pub lost: u64,
     /// Spaces whose deletion was under way, which the host goes on with.
     pub deleting: u64,
+    /// Spaces that the operator removed after the database's state. Their rows are kept.
+    pub released: u64,
     /// Subscriptions that the bucket has.
     pub subscriptions: u64,
     /// Those of them that the database lacked, or knew as they were before.
@@ -40,9 +46,8 @@ pub struct Restored {
     pub unreadable: u64,
 }
 
-/// Has the database that the settings name hold every space that their bucket lists and that
-/// it never held, and have those that it holds be read back too where `all` are to be. To be
-/// run again where it was cut short.
+/// Schedules for restore every space of which the bucket has more than the database, or every space
+/// if `all` is set, and merges subscriptions.
 ///
 /// # Errors
 /// What stands in the way, in words for the operator.
@@ -54,65 +59,267 @@ pub async fn run(config: &Config, all: bool) -> Result<Restored> {
 }
 
 async fn restore(config: &Config, database: &Database, all: bool) -> Result<Restored> {
-    let store = database.store();
     let bucket = open_bucket(config).await?;
     if bucket.is_empty().await? {
         bail!("there is nothing in the bucket");
     }
-    // Never made anew: devices know the host by it.
-    open_key(config, &**store, &bucket).await?;
-    let written = bucket.last_written().await?;
+    open_key(config, &**database.store(), &bucket).await?;
+    match recover(config, database, &bucket).await? {
+        Some(restored) => Ok(restored),
+        None => merge(config, database, &bucket, all).await,
+    }
+}
 
-    let mut restored = Restored::default();
-    let mut by_shard: BTreeMap<Shard, Vec<LostSpace>> = BTreeMap::new();
-    let mut listed = bucket.list_carried();
-    while let Some(record) = listed.next().await {
-        match record {
-            Ok(record) => {
-                restored.listed += 1;
-                let shard = store.shard_of(&record.space);
-                by_shard
-                    .entry(shard)
-                    .or_default()
-                    .push(lost(record, &written));
-            }
-            Err(BucketError::BadDocument(_)) => restored.unreadable += 1,
-            Err(error) => return Err(error.into()),
-        }
-    }
+/// Recovers the database if it is older than the bucket, or waits for the process that does, and
+/// then arms its rollback detector. `None` if this process had nothing to recover.
+pub(crate) async fn recover(
+    config: &Config,
+    database: &Database,
+    bucket: &Bucket,
+) -> Result<Option<Restored>> {
+    let (store, recovery) = (database.store(), &**database.recovery());
     let holder = new_holder()?;
-    for space in bucket.purges().await? {
-        // A listing may be late, so each is asked for by its name.
-        match bucket.get_carried(&space).await {
-            Err(BucketError::NotFound) => {}
-            // It was held again after the database was lost amid its deletion.
-            Ok(_) => {
-                bucket.delete_purge_record(&space).await?;
-                continue;
+    let mut restored = None;
+    loop {
+        let status = bucket.checkpoint_status(recovery).await?;
+        let watermark = status.watermark();
+        if !status.needs_recovery() {
+            recovery.detector().arm(watermark);
+            return Ok(restored);
+        }
+        if !watermark.is_recovering {
+            status.begin_recovery(recovery).await?;
+            continue;
+        }
+        // The first shard's lease elects the process that recovers.
+        let first = store.take_lease(Shard(0), holder, lease_ttl(config));
+        let TakeLease::Taken(first) = first.await? else {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            continue;
+        };
+        if recovery.watermark().await? != watermark {
+            store.release_lease(&first).await?;
+            continue;
+        }
+        tracing::info!("merging the bucket's spaces and subscriptions into the database");
+        let merge = Merge::lock(config, database, bucket, first).await?;
+        let steps = async {
+            for lease in merge.leases.values() {
+                recovery.invalidate_shard(lease).await?;
             }
-            // Maybe it was: nothing is deleted on the word of what can't be read.
-            Err(BucketError::BadDocument(_)) => continue,
-            Err(error) => return Err(error.into()),
-        }
-        let lease = take_lease(config, database, store.shard_of(&space), holder).await?;
-        restored.deleting += u64::from(go_on_deleting(&**store, &lease, space).await?);
-        store.release_lease(&lease).await?;
+            let restored = merge.run(Scope::Recovery).await?;
+            status.repair_slots(bucket).await?;
+            recovery.finish_recovery(watermark.epoch).await?;
+            Ok(restored)
+        };
+        restored = Some(merge.with_leases(Box::pin(steps)).await?);
     }
-    for (shard, spaces) in by_shard {
-        let lease = take_lease(config, database, shard, holder).await?;
-        for page in spaces.chunks(PAGE) {
-            restored.lost += store.carry_lost(&lease, page, all).await?;
+}
+
+/// As [`run`], on an open database and regardless of checkpoints.
+pub(crate) async fn merge(
+    config: &Config,
+    database: &Database,
+    bucket: &Bucket,
+    all: bool,
+) -> Result<Restored> {
+    let first = take_lease(config, database, Shard(0), new_holder()?).await?;
+    let merge = Merge::lock(config, database, bucket, first).await?;
+    let scope = if all { Scope::All } else { Scope::Differing };
+    merge.with_leases(Box::pin(merge.run(scope))).await
+}
+
+fn lease_ttl(config: &Config) -> Duration {
+    Duration::from_secs(config.lease_seconds.into())
+}
+
+/// Which of the database's existing spaces are restored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Those whose segments hold versions that the database lacks.
+    Differing,
+    All,
+    /// All. The bucket is known to be newer, so spaces that it no longer lists are released.
+    Recovery,
+}
+
+/// One merge of the bucket into the database, under the leases of all shards.
+struct Merge<'a> {
+    config: &'a Config,
+    database: &'a Database,
+    store: &'a dyn Store,
+    bucket: &'a Bucket,
+    leases: BTreeMap<Shard, Lease>,
+}
+
+impl<'a> Merge<'a> {
+    async fn lock(
+        config: &'a Config,
+        database: &'a Database,
+        bucket: &'a Bucket,
+        first: Lease,
+    ) -> Result<Merge<'a>> {
+        let store = &**database.store();
+        let mut leases = BTreeMap::from([(first.shard, first)]);
+        for shard in 1..store.shards() {
+            let lease = take_lease(config, database, Shard(shard), first.holder).await?;
+            leases.insert(lease.shard, lease);
         }
-        store.release_lease(&lease).await?;
+        Ok(Merge {
+            config,
+            database,
+            store,
+            bucket,
+            leases,
+        })
     }
-    // After the spaces, so that none is held for a moment without what is known of it.
-    let secret = bucket_secret_in(&config.host_key_file())?;
-    let (hosting, now) = (&**database.hosting(), seconds_since_1970());
-    let known = subscriptions::restore(hosting, &bucket, &secret, now).await?;
-    restored.subscriptions = known.listed;
-    restored.lost_subscriptions = known.lost;
-    restored.unreadable += known.unreadable;
-    Ok(restored)
+
+    /// Renews the leases while `work` runs, then releases them.
+    async fn with_leases(&self, work: impl Future<Output = Result<Restored>>) -> Result<Restored> {
+        let result = tokio::select! {
+            result = work => result,
+            error = self.renew_leases() => Err(error.into()),
+        };
+        for lease in self.leases.values() {
+            // The remaining ones expire.
+            if self.store.release_lease(lease).await.is_err() {
+                break;
+            }
+        }
+        result
+    }
+
+    async fn renew_leases(&self) -> StoreError {
+        let ttl = lease_ttl(self.config);
+        loop {
+            tokio::time::sleep(ttl / 3).await;
+            for lease in self.leases.values() {
+                if let Err(error) = self.store.renew_lease(lease, ttl).await {
+                    return error;
+                }
+            }
+        }
+    }
+
+    fn lease(&self, space: &ContentId) -> &Lease {
+        &self.leases[&self.store.shard_of(space)]
+    }
+
+    async fn run(&self, scope: Scope) -> Result<Restored> {
+        let mut restored = Restored::default();
+        let written = self.bucket.last_written().await?;
+        let mut by_shard: BTreeMap<Shard, Vec<LostSpace>> = BTreeMap::new();
+        let mut listed = HashSet::new();
+        let mut documents = self.bucket.list_carried();
+        while let Some(document) = documents.next().await {
+            match document {
+                Ok(document) => {
+                    listed.insert(document.space);
+                    let spaces = by_shard.entry(self.store.shard_of(&document.space));
+                    spaces.or_default().push(lost(document, &written));
+                }
+                Err(BucketError::BadDocument(_)) => restored.unreadable += 1,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        restored.listed = listed.len() as u64;
+        for (shard, spaces) in by_shard {
+            for page in spaces.chunks(PAGE) {
+                restored.lost += self.merge_spaces(&self.leases[&shard], page, scope).await?;
+            }
+        }
+        if scope == Scope::Recovery {
+            restored.released = self.release_removed_spaces(listed).await?;
+        }
+        restored.deleting = self.resume_deletions().await?;
+        // After the spaces, so that a subscription does not create an empty one.
+        let secret = bucket_secret_in(&self.config.host_key_file())?;
+        let (hosting, now) = (&**self.database.hosting(), seconds_since_1970());
+        let merged = subscriptions::restore(hosting, self.bucket, &secret, now).await?;
+        restored.subscriptions = merged.listed;
+        restored.lost_subscriptions = merged.lost;
+        restored.unreadable += merged.unreadable;
+        Ok(restored)
+    }
+
+    /// Returns the number of spaces scheduled for restore.
+    async fn merge_spaces(&self, lease: &Lease, page: &[LostSpace], scope: Scope) -> Result<u64> {
+        let store = self.store;
+        let deleting = self.database.recovery().update_stale_spaces(lease, page);
+        for space in deleting.await? {
+            // It was hosted again later. The deletion continues on the old rows only.
+            store.set_aside(lease, &space).await?;
+        }
+        let mut count = store
+            .carry_lost(lease, page, scope != Scope::Differing)
+            .await?;
+        if scope == Scope::Differing {
+            for lost in page {
+                let space = &lost.space.space;
+                if store.open(space).await?.is_none_or(|it| it.is_lost) {
+                    continue;
+                }
+                let unrecorded = unrecorded_segments(store, self.bucket, space).await?;
+                if !unrecorded.newer.is_empty() {
+                    schedule_restore(store, lease, space).await?;
+                    count += 1;
+                }
+            }
+        }
+        Ok(count)
+    }
+
+    /// Stops hosting the operator's spaces whose documents were written and later removed. Their data
+    /// is kept. Passes decide about all other spaces.
+    async fn release_removed_spaces(&self, mut current: HashSet<ContentId>) -> Result<u64> {
+        for shard in self.leases.keys() {
+            let unwritten = self.store.spaces_to_list(*shard, usize::MAX).await?;
+            current.extend(unwritten.iter().map(|it| it.row.space));
+        }
+        let (mut after, mut count) = (None, 0);
+        loop {
+            let page = self.store.carried(after, PAGE).await?;
+            for row in &page {
+                if current.contains(&row.space) {
+                    continue;
+                }
+                let lease = self.lease(&row.space);
+                // A listing can lag, so ask by name.
+                match self.bucket.get_carried(&row.space).await {
+                    Err(BucketError::NotFound) if row.by_operator => {
+                        count += u64::from(self.store.stop_carrying(lease, &row.space).await?);
+                    }
+                    Err(BucketError::NotFound) => {
+                        self.store.mark_listed(lease, &row.space, 0).await?
+                    }
+                    Ok(_) | Err(BucketError::BadDocument(_)) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            after = page.last().map(|row| row.space);
+            if page.len() < PAGE {
+                return Ok(count);
+            }
+        }
+    }
+
+    async fn resume_deletions(&self) -> Result<u64> {
+        let mut count = 0;
+        for space in self.bucket.purges().await? {
+            match self.bucket.get_carried(&space).await {
+                Err(BucketError::NotFound) => {
+                    count +=
+                        u64::from(go_on_deleting(self.store, self.lease(&space), space).await?);
+                }
+                // The space was hosted again after an interrupted deletion.
+                Ok(_) => self.bucket.delete_purge_record(&space).await?,
+                // It may have been, so keep it.
+                Err(BucketError::BadDocument(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(count)
+    }
 }
 
 /// In the place of the constitution of a space that nobody will open.

@@ -25,6 +25,7 @@ pub mod postgres;
 mod proving;
 mod reader;
 mod reasons;
+mod recovery;
 mod room;
 mod runs;
 mod segments;
@@ -57,6 +58,7 @@ pub use reasons::{
     AskedSpace, ChangedPass, HeldAs, HostingStore, Reasons, RoomTaken, Suspended, WhyHeld,
     subscription_of,
 };
+pub use recovery::{RecoveryStore, RollbackDetector, Watermark};
 pub use room::{room_left, room_of};
 pub use segments::{Behind, Replacement, SegmentKey, SegmentRow, StoreWriter};
 pub use sqlite::{OpenError, SqliteReader, SqliteStore, lock_folder};

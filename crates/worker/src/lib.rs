@@ -33,6 +33,7 @@ mod scrubbing;
 mod shared;
 mod sockets;
 mod space;
+mod stale_space;
 mod verify_pool;
 mod watched;
 mod who;

@@ -7,11 +7,13 @@ use std::sync::Arc;
 use bucket::{FlushError, Pace, Progress, Proof, mend_files, prove_only_files, prove_space};
 use minca_record::content_id::ContentId;
 use store::Shard;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Duration;
 
 use crate::lease::Leases;
+use crate::router::Order;
 use crate::shared::Shared;
+use crate::stale_space;
 
 /// A twentieth of one processor.
 const PACE: Pace = Pace {
@@ -39,10 +41,11 @@ const LOOK_EVERY: Duration = Duration::from_secs(3_600);
 const SHORTEST_WAIT: Duration = Duration::from_millis(10);
 
 /// Runs until nobody keeps the leases any more.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(shared: Arc<Shared>, orders: mpsc::Sender<Order>) {
     let held = shared.held.clone();
     let scrubber = Scrubber {
         shared,
+        orders,
         put_off: BTreeSet::new(),
     };
     tokio::select! {
@@ -60,6 +63,7 @@ pub(crate) async fn until_over(mut held: watch::Receiver<Leases>) {
 
 struct Scrubber {
     shared: Arc<Shared>,
+    orders: mpsc::Sender<Order>,
     /// Spaces that could not be proven, until all others were.
     put_off: BTreeSet<ContentId>,
 }
@@ -135,12 +139,22 @@ impl Scrubber {
         let tally = store.tally(space).await?.unwrap_or_default();
         let memory = self.shared.config.space_memory as u64 / PART_OF_MEMORY;
         let is_too_large = tally.versions.saturating_mul(VERSION_BYTES) > memory;
-        let good = if is_too_large { TOO_LARGE } else { "good" };
+        let mut good = if is_too_large { TOO_LARGE } else { "good" };
         let progress = Progress::default();
-        let proof = match is_too_large {
-            true => Some(prove_only_files(store, bucket, space, PACE, &progress).await?),
-            false => prove_space(store, bucket, space, PACE, &progress).await?,
+        let scrub = || async {
+            match is_too_large {
+                true => prove_only_files(store, bucket, space, PACE, &progress)
+                    .await
+                    .map(Some),
+                false => prove_space(store, bucket, space, PACE, &progress).await,
+            }
         };
+        let mut proof = scrub().await?;
+        if proof.as_ref().is_some_and(Proof::needs_restore) {
+            stale_space::restore(&self.shared, &self.orders, *space).await?;
+            good = "mended";
+            proof = scrub().await?;
+        }
         let is_mended =
             |proof: &Proof| proof.differences.is_empty() && proof.left_over_files.is_empty();
         let Some(proof) = proof.filter(|proof| !is_mended(proof)) else {

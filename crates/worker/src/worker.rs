@@ -159,7 +159,7 @@ impl Worker {
         let router = Router::new(Arc::clone(&shared), to_front);
         let router = router.run(from_front, waiting);
         tokio::spawn(restoring::run(Arc::clone(&shared), orders.clone()));
-        tokio::spawn(scrubbing::run(Arc::clone(&shared)));
+        tokio::spawn(scrubbing::run(Arc::clone(&shared), orders.clone()));
         tokio::spawn(behind::run(Arc::clone(&shared)));
         if let Some(carrying) = carrying {
             tokio::spawn(hosting::run(Arc::clone(&shared), carrying, orders.clone()));

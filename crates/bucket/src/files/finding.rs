@@ -34,11 +34,12 @@ pub async fn adopt_files(
     space: &ContentId,
     now: u64,
 ) -> Result<u64, FlushError> {
-    if store.files_to_fetch(space, None, 1).await?.files.is_empty() {
+    let mut listed = bucket.list_files(space).await?;
+    reset_stale_files(store, bucket, lease, space, &listed).await?;
+    if listed.is_empty() {
         return Ok(0);
     }
     let own = own_writers(store, bucket, space, now).await?;
-    let mut listed = bucket.list_files(space).await?;
     listed.retain(|file| own.contains_key(&file.place.writer));
     let mut adopted = 0;
     for file in not_noted(store, bucket, space, &listed).await? {
@@ -46,6 +47,40 @@ pub async fn adopt_files(
         adopted += u64::from(kept.await?);
     }
     Ok(adopted)
+}
+
+/// Resets rows that may predate the bucket, so that their files are adopted or fetched again: kept
+/// files that were deleted since, and unfinished deletions of files that may have been uploaded again.
+async fn reset_stale_files(
+    store: &dyn Store,
+    bucket: &Bucket,
+    lease: &Lease,
+    space: &ContentId,
+    listed: &[ListedFile],
+) -> Result<(), FlushError> {
+    let mut stale: HashSet<KeptFile> = listed.iter().map(ListedFile::as_kept).collect();
+    let mut after = None;
+    loop {
+        let page = store.kept_files(space, after, PAGE).await?;
+        for file in &page {
+            // A listing can lag, so ask by name.
+            let place = FilePlace::of(space, file);
+            if !stale.remove(file) && bucket.file_size(&place).await?.is_none() {
+                store.lose_file(lease, space, &file.named.id).await?;
+                stale.insert(*file);
+            }
+        }
+        after = page.last().map(|file| file.named.id);
+        if page.len() < PAGE {
+            break;
+        }
+    }
+    let stale: Vec<NamedFile> = stale.into_iter().map(|file| file.named).collect();
+    for page in stale.chunks(PAGE) {
+        // Affects only rows that are being deleted.
+        store.end_deleting_files(lease, space, page).await?;
+    }
+    Ok(())
 }
 
 /// Of listed files those that are whole, as far as their chunk lists tell, and that the store

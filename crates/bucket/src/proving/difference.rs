@@ -1,7 +1,7 @@
 //! What can differ between what a space is and what it should be.
 
 use minca_record::content_id::ContentId;
-use store::KeptFile;
+use store::{KeptFile, SegmentKey};
 
 /// One thing that isn't as it should be, and what can mend it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +48,8 @@ pub enum What {
         name: String,
         fault: SegmentFault,
     },
+    /// One of the host's own segments is unrecorded and holds versions that the store lacks.
+    SegmentNotInStore { segment: SegmentKey },
     /// A file that the store has as kept isn't in the bucket as it should be.
     File { file: KeptFile, fault: FileFault },
     /// A file is in the bucket that the store would have fetched.
@@ -92,6 +94,20 @@ pub enum Mend {
 }
 
 impl What {
+    pub(super) fn hides_versions(&self) -> bool {
+        matches!(
+            self,
+            What::Damaged { .. }
+                | What::NotInStore { .. }
+                | What::Segment { .. }
+                | What::SegmentNotInStore { .. }
+        )
+    }
+
+    pub(super) fn is_about_file(&self) -> bool {
+        matches!(self, What::File { .. } | What::FileNotInStore { .. })
+    }
+
     /// The kind of difference, in a word for programs.
     pub fn word(&self) -> &'static str {
         match self {
@@ -106,6 +122,7 @@ impl What {
             What::Totals => "totals",
             What::NotListed => "not-listed",
             What::Segment { .. } => "segment",
+            What::SegmentNotInStore { .. } => "segment-not-in-store",
             What::File { .. } => "file",
             What::FileNotInStore { .. } => "file-not-in-store",
         }
@@ -125,6 +142,7 @@ impl What {
             | What::Totals
             | What::NotListed
             | What::Segment { .. }
+            | What::SegmentNotInStore { .. }
             | What::File { .. }
             | What::FileNotInStore { .. } => None,
         }

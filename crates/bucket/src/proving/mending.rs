@@ -5,12 +5,13 @@ use std::collections::HashSet;
 use minca_record::content_id::ContentId;
 use store::{Lease, Replacement, SegmentKey, Store};
 
-use super::difference::{Difference, Mend, What};
+use super::difference::{Mend, What};
 use super::files::mend_files;
-use super::{Pace, Progress, Proof, prove_versions};
+use super::{Pace, Progress, Proof, check_unrecorded_segments, prove_versions};
 use crate::bucket::Bucket;
 use crate::carried::Carried;
 use crate::flush::{FlushError, flush_space, own_writers};
+use crate::reconciliation::schedule_restore;
 
 /// Versions put on the list to segment in one step.
 const AT_ONCE: usize = 10_000;
@@ -62,12 +63,20 @@ pub async fn mend_space(
     if proof.differences.is_empty() {
         return Ok(mended);
     }
+    if proof.needs_restore() {
+        schedule_restore(store, lease, space).await?;
+        mended.is_read_back = true;
+        mended
+            .left
+            .differences
+            .retain(|it| it.mend == Mend::Nothing);
+        return Ok(mended);
+    }
     mended.files = mend_files(store, bucket, lease, space, proof).await?;
-    let is_of_file = |it: &Difference| {
-        let what = &it.what;
-        matches!(what, What::File { .. } | What::FileNotInStore { .. })
-    };
-    mended.left.differences.retain(|it| !is_of_file(it));
+    mended
+        .left
+        .differences
+        .retain(|it| !it.what.is_about_file());
     if mended.left.differences.is_empty() {
         return Ok(mended);
     }
@@ -133,6 +142,8 @@ pub async fn mend_space(
         store.set_aside(lease, space).await?;
         mended.is_read_back = true;
         mended.left.differences.clear();
+    } else {
+        check_unrecorded_segments(store, bucket, space, &mut mended.left).await?;
     }
     Ok(mended)
 }

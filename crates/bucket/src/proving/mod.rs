@@ -30,6 +30,7 @@ use store::{KeptFile, SegmentRow, Store, StoreError, Tally};
 use crate::bucket::Bucket;
 use crate::error::BucketError;
 use crate::flush::FlushError;
+use crate::reconciliation::unrecorded_segments;
 use checking::Checker;
 use copies::Copies;
 use files::{prove_files, prove_kept_files};
@@ -50,8 +51,7 @@ pub struct Proof {
     pub versions: u64,
     /// Segments the store knows of, each of which was read.
     pub segments: u64,
-    /// Segments in the bucket that the host wrote and the store doesn't know of. They are
-    /// harmless, and go when the space is compacted.
+    /// Unrecorded segments whose versions are all in the store. Compaction deletes them.
     pub left_over: u64,
     /// Files the store has as kept, each of which was read.
     pub files: u64,
@@ -64,6 +64,15 @@ pub struct Proof {
     pub differences: Vec<Difference>,
     /// The space is yet to be read back from the bucket: there was nothing to prove.
     pub is_lost: bool,
+}
+
+impl Proof {
+    /// Whether the bucket has versions that the store lacks. The space must be restored before any
+    /// other repair, because its rows are stale.
+    pub fn needs_restore(&self) -> bool {
+        let mut differences = self.differences.iter();
+        differences.any(|it| matches!(it.what, What::SegmentNotInStore { .. }))
+    }
 }
 
 /// How far a proof got, for whoever waits for it.
@@ -150,12 +159,41 @@ pub async fn prove_space(
     };
     if !proof.is_lost {
         prove_files(store, bucket, space, pace, progress, &mut proof).await?;
+        check_unrecorded_segments(store, bucket, space, &mut proof).await?;
+    }
+    // A version that is missing or unreadable may name any file.
+    if proof.differences.iter().any(|it| it.what.hides_versions()) {
+        proof.left_over_files.clear();
     }
     Ok(Some(proof))
 }
 
-/// As [`prove_space`], of the files alone that the store has as kept: that takes no memory for each
-/// version or file.
+async fn check_unrecorded_segments(
+    store: &dyn Store,
+    bucket: &Bucket,
+    space: &ContentId,
+    proof: &mut Proof,
+) -> Result<(), FlushError> {
+    let found = unrecorded_segments(store, bucket, space).await?;
+    proof.left_over = found.redundant;
+    let newer = found.newer.into_iter().map(|segment| Difference {
+        what: What::SegmentNotInStore { segment },
+        mend: Mend::FromBucket,
+    });
+    let unreadable = found.unreadable.into_iter().map(|segment| Difference {
+        what: What::Segment {
+            writer: segment.writer,
+            name: segment.name,
+            fault: SegmentFault::Damaged,
+        },
+        mend: Mend::ByDevices,
+    });
+    proof.differences.extend(newer.chain(unreadable));
+    Ok(())
+}
+
+/// As [`prove_space`], for kept files and unrecorded segments only. Takes no memory per version
+/// or file.
 ///
 /// # Errors
 /// As there.
@@ -168,6 +206,7 @@ pub async fn prove_only_files(
 ) -> Result<Proof, FlushError> {
     let mut proof = Proof::default();
     prove_kept_files(store, bucket, space, pace, progress, &mut proof, |_| ()).await?;
+    check_unrecorded_segments(store, bucket, space, &mut proof).await?;
     Ok(proof)
 }
 
@@ -239,7 +278,6 @@ async fn prove_once(
         stored.wrong.push(What::Totals);
     }
     (proof.versions, proof.segments) = (stored.versions, rows.len() as u64);
-    proof.left_over = segments::left_over(store, bucket, space, &rows).await?;
     let mut wrong = stored.wrong;
     match bucket.get_carried(space).await {
         Ok(_) => {}
@@ -323,7 +361,7 @@ fn mend_of(what: &What, copies: &Copies) -> Mend {
         }
         What::NotInBucket { .. } | What::NotListed | What::Segment { .. } => Mend::FromStore,
         What::Row { .. } | What::Head { .. } | What::Sum { .. } | What::Totals => Mend::FromBucket,
-        What::FileNotInStore { .. } => Mend::FromBucket,
+        What::FileNotInStore { .. } | What::SegmentNotInStore { .. } => Mend::FromBucket,
         What::File { .. } => Mend::ByDevices,
         // What it saw may be what the store lost.
         What::Disowned { .. } if copies.not_stored().next().is_some() => Mend::FromBucket,

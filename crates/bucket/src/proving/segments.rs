@@ -1,6 +1,5 @@
-//! Going through the segments that the store knows of, and what else is in the bucket.
+//! Going through the segments that the store knows of.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -8,7 +7,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use minca_record::content_id::ContentId;
 use minca_record::segment::SegmentName;
-use store::{SegmentRow, Store};
+use store::SegmentRow;
 
 use super::checking::Checker;
 use super::copies::Copies;
@@ -16,7 +15,6 @@ use super::difference::{SegmentFault, What};
 use super::{Pace, Progress};
 use crate::bucket::Bucket;
 use crate::error::BucketError;
-use crate::flush::{FlushError, own_writers};
 
 /// Segments fetched ahead of the one that is looked through.
 const AHEAD: usize = 3;
@@ -111,24 +109,4 @@ async fn fetch(
         Err(BucketError::BadSegment) => Ok((row, Err(SegmentFault::Damaged))),
         Err(error) => Err(error),
     }
-}
-
-/// Segments of the host's own store writers that the store doesn't know of.
-pub(super) async fn left_over(
-    store: &dyn Store,
-    bucket: &Bucket,
-    space: &ContentId,
-    rows: &[SegmentRow],
-) -> Result<u64, FlushError> {
-    let own = own_writers(store, bucket, space, 0).await?;
-    let known = rows.iter().map(|row| (row.writer, row.name.clone()));
-    let mut known: HashSet<_> = known.collect();
-    let replaced = store.replaced_segments(space).await?;
-    known.extend(replaced.into_iter().map(|key| (key.writer, key.name)));
-    let listed = bucket.list_segments(space).await?;
-    let left_over = listed.iter().filter(|segment| {
-        own.contains_key(&segment.writer)
-            && !known.contains(&(segment.writer, segment.name.to_string()))
-    });
-    Ok(left_over.count() as u64)
 }

@@ -8,6 +8,7 @@
 
 mod archive;
 mod bucket;
+mod checkpoint;
 mod files;
 mod flush;
 mod folder_as_object_store;

@@ -3,6 +3,7 @@
 mod report;
 
 use std::io::Write;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -15,7 +16,9 @@ use crate::carry::{new_holder, take_lease};
 use crate::clock::seconds_since_1970;
 use crate::config::{Config, ConfigArgs};
 use crate::database::Database;
+use crate::host::open_key;
 use crate::open_bucket::open_bucket;
+use crate::restore;
 
 pub use report::{DifferenceView, RepairView, Report, SpaceView};
 
@@ -89,6 +92,19 @@ struct Verifying<'a> {
 
 impl Verifying<'_> {
     async fn run(mut self, asked: Vec<ContentId>) -> Result<Report> {
+        let recovery = self.database.recovery();
+        let status = self.bucket.checkpoint_status(&**recovery).await?;
+        self.report.rolled_back = status.needs_recovery() && !self.repairs;
+        if self.repairs {
+            // First, because repairs based on stale rows would damage the bucket.
+            if status.needs_recovery() {
+                open_key(self.config, self.store(), &self.bucket).await?;
+            }
+            restore::recover(self.config, self.database, &self.bucket).await?;
+            self.bucket = self
+                .bucket
+                .with_checkpoints(Arc::clone(recovery), self.database.is_shared());
+        }
         if !asked.is_empty() {
             for space in asked {
                 if !self.verify(&space).await? {
@@ -96,6 +112,11 @@ impl Verifying<'_> {
                 }
             }
             return Ok(self.report);
+        }
+        self.look_for_unknown().await?;
+        if self.repairs && self.report.unknown > 0 {
+            restore::merge(self.config, self.database, &self.bucket, false).await?;
+            self.look_for_unknown().await?;
         }
         let mut after = None;
         loop {
@@ -108,12 +129,12 @@ impl Verifying<'_> {
                 break;
             }
         }
-        self.look_for_unknown().await?;
         Ok(self.report)
     }
 
     /// Counts what the bucket lists as held and the database doesn't know.
     async fn look_for_unknown(&mut self) -> Result<()> {
+        self.report.unknown = 0;
         let bucket = self.bucket.clone();
         let mut listed = bucket.carried_spaces();
         while let Some(space) = listed.next().await {

@@ -22,7 +22,7 @@ pub struct Report {
     pub versions: u64,
     /// Segments in the bucket, each of which was read.
     pub segments: u64,
-    /// Segments that the store doesn't know of: harmless, and deleted in time.
+    /// Unrecorded segments whose versions are all in the database: harmless, and deleted in time.
     pub left_over: u64,
     /// Files in the bucket, each chunk of which was read.
     pub files: u64,
@@ -34,6 +34,8 @@ pub struct Report {
     pub to_read_back: u64,
     /// Spaces that the bucket lists as held and the database doesn't know.
     pub unknown: u64,
+    /// Whether the database is older than the bucket.
+    pub rolled_back: bool,
     /// Spaces in which something differed.
     pub differing: Vec<SpaceView>,
 }
@@ -88,7 +90,7 @@ impl Report {
     /// Whether nothing differs, or nothing does any more.
     pub fn is_good(&self) -> bool {
         let is_mended = |space: &SpaceView| space.repair.as_ref().is_some_and(|it| it.left == 0);
-        self.unknown == 0 && self.differing.iter().all(is_mended)
+        !self.rolled_back && self.unknown == 0 && self.differing.iter().all(is_mended)
     }
 
     pub(super) fn add(&mut self, space: ContentId, proof: &Proof, mended: Option<&Mended>) {
@@ -146,11 +148,18 @@ impl Report {
             self.segments,
             self.files,
             match self.differing.len() {
+                0 if !self.is_good() => "The database and the bucket differ.".to_owned(),
                 0 => "Nothing differs.".to_owned(),
                 1 => "Something differed in 1 space.".to_owned(),
                 spaces => format!("Something differed in {spaces} spaces."),
             }
         )?;
+        if self.rolled_back {
+            writeln!(
+                text,
+                "The database is older than the bucket. Start the host or run `holdfast restore` to recover."
+            )?;
+        }
         if self.to_read_back > 0 {
             writeln!(
                 text,
@@ -172,7 +181,7 @@ impl Report {
                 self.left_over
             )?;
         }
-        if self.left_over_files > 0 {
+        if self.left_over_files > 0 && !self.rolled_back {
             writeln!(
                 text,
                 "{} files in the bucket are named by no version: the host deletes them.",
@@ -240,6 +249,7 @@ impl DifferenceView {
             "not-listed" => {
                 "the bucket doesn't list the space, so that a restore would not know of it"
             }
+            "segment-not-in-store" => "the segment holds versions that the database lacks",
             "file" => "the file is not in the bucket as it was kept",
             "file-not-in-store" => "the file is in the bucket, and the database doesn't know it",
             _ => "the segment is not in the bucket as it was written",
@@ -272,6 +282,10 @@ impl From<&Difference> for DifferenceView {
             } => {
                 let path = format!("{}/{name}", hex::encode(writer));
                 (Some(path), Some(fault.word()))
+            }
+            What::SegmentNotInStore { segment } => {
+                let path = format!("{}/{}", hex::encode(&segment.writer), segment.name);
+                (Some(path), None)
             }
             What::Sum { collection } => (Some(collection.clone()), None),
             What::File { file, fault } => (Some(file.named.id.to_string()), Some(fault.word())),

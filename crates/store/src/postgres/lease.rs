@@ -15,6 +15,7 @@ use sqlx::{AssertSqlSafe, Row};
 use super::error::failed;
 use super::holding::lock_reasons;
 use super::pool::Pool;
+use super::recovery::check_counters;
 use super::transaction::Transaction;
 use crate::codec::{count, id, to_integer, to_milliseconds};
 use crate::failure::corrupt;
@@ -63,7 +64,7 @@ const FENCE: &str = "SELECT s.space, s.id, s.shard, s.carried,
         SELECT spaces.* FROM unnest($4::bytea[]) AS asked (id) JOIN spaces USING (id)
         ORDER BY spaces.id FOR UPDATE OF spaces
     ) s ON true
-    WHERE l.shard = $1 AND l.holder = $2 AND l.term = $3";
+    WHERE l.shard = $1 AND l.holder = $2 AND l.term = $3 AND l.writes >= $5";
 
 /// Starts a transaction that writes under `lease`, which is current for as long as the
 /// transaction lasts. `spaces` are locked; those that were ever held come back.
@@ -74,7 +75,7 @@ pub(super) async fn begin_fenced<'pool>(
 ) -> Result<(Transaction<'pool>, HashMap<ContentId, LockedSpace>), StoreError> {
     let lock = lock_shard("pg_advisory_xact_lock_shared", lease.shard)?;
     let transaction = Transaction::begin(pool, &lock).await?;
-    fence(transaction, lease, spaces).await
+    fence(pool, transaction, lease, spaces).await
 }
 
 /// As [`begin_fenced`], for who changes why spaces are held.
@@ -86,10 +87,11 @@ pub(super) async fn begin_fenced_for_reasons<'pool>(
     let lock = lock_shard("pg_advisory_xact_lock_shared", lease.shard)?;
     let locks = format!("{lock}; {}", lock_reasons());
     let transaction = Transaction::begin(pool, &locks).await?;
-    fence(transaction, lease, spaces).await
+    fence(pool, transaction, lease, spaces).await
 }
 
 async fn fence<'pool>(
+    pool: &Pool,
     mut transaction: Transaction<'pool>,
     lease: &Lease,
     spaces: &[ContentId],
@@ -100,10 +102,13 @@ async fn fence<'pool>(
         .bind(lease.holder.0.as_slice())
         .bind(to_integer(lease.term))
         .bind(ids)
+        .bind(pool.detector().writes(lease.shard))
         .fetch_all(&mut *transaction)
         .await
         .map_err(failed)?;
     if rows.is_empty() {
+        // Distinguishes a rollback from a takeover.
+        check_counters(&mut transaction, pool.detector()).await?;
         transaction.roll_back().await?;
         return Err(StoreError::Fenced);
     }
@@ -178,6 +183,7 @@ pub(super) async fn take(
 
     let lock = lock_shard("pg_advisory_xact_lock", shard)?;
     let mut transaction = Transaction::begin(pool, &lock).await?;
+    check_counters(&mut transaction, pool.detector()).await?;
     // Renewing takes no advisory lock, so the row is locked too.
     let found: Option<LeaseColumns> = sqlx::query_as(AssertSqlSafe(format!("{LEASE} FOR UPDATE")))
         .bind(to_number(shard)?)
@@ -204,7 +210,7 @@ pub(super) async fn take(
     .execute(&mut *transaction)
     .await
     .map_err(failed)?;
-    transaction.commit().await?;
+    transaction.commit_counted(shard).await?;
     Ok(TakeLease::Taken(Lease {
         shard,
         holder,

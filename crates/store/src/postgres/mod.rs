@@ -28,6 +28,7 @@ mod proving;
 mod read;
 mod reader;
 mod reasons;
+mod recovery;
 mod requests;
 mod restoring;
 mod room;

@@ -17,9 +17,10 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::error::failed;
 use super::open::check_settings;
+use super::recovery::check_counters;
 use super::{OpenError, PostgresOptions};
-use crate::StoreError;
 use crate::failure::unavailable;
+use crate::{RollbackDetector, StoreError};
 
 /// How long a caller waits for a connection to come free.
 const WAIT_FOR_CONNECTION: Duration = Duration::from_secs(5);
@@ -47,6 +48,7 @@ pub(super) struct Pool {
     connections: u32,
     /// Those that nobody uses, the last used last.
     idle: Mutex<Vec<Idle>>,
+    detector: RollbackDetector,
 }
 
 struct Idle {
@@ -66,7 +68,12 @@ impl Pool {
             places: Semaphore::new(options.connections as usize),
             connections: options.connections,
             idle: Mutex::new(Vec::new()),
+            detector: RollbackDetector::default(),
         }
+    }
+
+    pub(super) fn detector(&self) -> &RollbackDetector {
+        &self.detector
     }
 
     /// A connection that answers, or answered a moment ago.
@@ -74,9 +81,15 @@ impl Pool {
         let place = timeout(WAIT_FOR_CONNECTION, self.places.acquire()).await;
         let place = place.map_err(|_| unavailable("no connection came free in time"))?;
         let place = place.map_err(|_| unavailable("the store is closed"))?;
+        self.detector.ensure(true)?;
         let (connection, made) = match self.idle_one().await {
             Some(idle) => idle,
-            None => (self.connect().await?, Instant::now()),
+            None => {
+                // A new connection may lead to a different server.
+                let mut connection = self.connect().await?;
+                check_counters(&mut connection, &self.detector).await?;
+                (connection, Instant::now())
+            }
         };
         Ok(PoolConnection {
             connection,

@@ -2,11 +2,11 @@
 
 use std::ops::{Deref, DerefMut};
 
-use sqlx::{AssertSqlSafe, Executor, PgConnection};
+use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 
 use super::error::failed;
 use super::pool::{Pool, PoolConnection};
-use crate::StoreError;
+use crate::{RollbackDetector, Shard, StoreError};
 
 /// An open transaction. Where it is dropped before it ended, its connection is closed, which
 /// takes it back.
@@ -16,6 +16,7 @@ use crate::StoreError;
 /// writes would never be committed.
 pub(super) struct Transaction<'pool> {
     connection: PoolConnection<'pool>,
+    detector: &'pool RollbackDetector,
 }
 
 impl Transaction<'_> {
@@ -27,7 +28,10 @@ impl Transaction<'_> {
         then: &str,
     ) -> Result<Transaction<'pool>, StoreError> {
         let connection = pool.get().await?;
-        let mut transaction = Transaction { connection };
+        let mut transaction = Transaction {
+            connection,
+            detector: pool.detector(),
+        };
         let sql = format!("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; {then}");
         transaction.run(AssertSqlSafe(sql)).await?;
         Ok(transaction)
@@ -36,6 +40,22 @@ impl Transaction<'_> {
     /// Commits it. An error doesn't tell that it did not land.
     pub(super) async fn commit(self) -> Result<(), StoreError> {
         self.end("COMMIT").await
+    }
+
+    /// Increments the shard's write count and commits. Both take one round trip, so a stalled
+    /// client cannot keep the lease's row locked.
+    pub(super) async fn commit_counted(mut self, shard: Shard) -> Result<(), StoreError> {
+        let sql = format!(
+            "UPDATE leases SET writes = writes + 1 WHERE shard = {} RETURNING writes; COMMIT",
+            shard.0
+        );
+        let rows = self.connection.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql)));
+        for row in rows.await.map_err(failed)? {
+            let writes = row.try_get(0).map_err(failed)?;
+            self.detector.record_writes(shard, writes);
+        }
+        self.connection.done();
+        Ok(())
     }
 
     /// Takes it back.

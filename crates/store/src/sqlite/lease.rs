@@ -7,8 +7,9 @@ use sqlx::pool::PoolConnection;
 use sqlx::{Sqlite, SqlitePool, Transaction};
 
 use super::error::failed;
+use super::recovery::commit_counted;
 use crate::codec::{count, to_integer, to_milliseconds};
-use crate::{Holder, Lease, Shard, StoreError, TakeLease};
+use crate::{Holder, Lease, RollbackDetector, Shard, StoreError, TakeLease};
 
 /// Starts a transaction that writes. It takes SQLite's write lock at once: a
 /// transaction that took it later would be refused if another wrote in between.
@@ -82,6 +83,7 @@ pub(super) async fn begin_removing(
 
 pub(super) async fn take(
     writer: &SqlitePool,
+    detector: &RollbackDetector,
     shard: Shard,
     holder: Holder,
     lasts: Duration,
@@ -117,7 +119,7 @@ pub(super) async fn take(
     .execute(&mut *transaction)
     .await
     .map_err(failed)?;
-    transaction.commit().await.map_err(failed)?;
+    commit_counted(transaction, detector, shard).await?;
     Ok(TakeLease::Taken(Lease {
         shard,
         holder,

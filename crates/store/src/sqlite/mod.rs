@@ -28,6 +28,7 @@ mod proving;
 mod read;
 mod reader;
 mod reasons;
+mod recovery;
 mod requests;
 mod restoring;
 mod room;
@@ -52,8 +53,8 @@ use sqlx::SqlitePool;
 
 use crate::{
     BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, Holder, KeptFile, Lease,
-    LostSpace, NewSpace, Replacement, SegmentKey, SegmentRow, Shard, SpaceBatch, Store, StoreError,
-    StoreWriter, TakeLease, Tally, UnlistedSpace,
+    LostSpace, NewSpace, Replacement, RollbackDetector, SegmentKey, SegmentRow, Shard, SpaceBatch,
+    Store, StoreError, StoreWriter, TakeLease, Tally, UnlistedSpace,
 };
 
 pub use open::{OpenError, lock_folder};
@@ -72,6 +73,7 @@ pub struct SqliteStore {
     /// Locked for as long as the store exists, so that no second one opens the folder. `None` of who only
     /// reads beside that one.
     lock: Option<File>,
+    detector: RollbackDetector,
 }
 
 #[async_trait]
@@ -90,7 +92,7 @@ impl Store for SqliteStore {
         holder: Holder,
         lasts: Duration,
     ) -> Result<TakeLease, StoreError> {
-        lease::take(&self.writer, shard, holder, lasts).await
+        lease::take(&self.writer, &self.detector, shard, holder, lasts).await
     }
 
     async fn renew_lease(&self, lease: &Lease, lasts: Duration) -> Result<(), StoreError> {
@@ -162,7 +164,7 @@ impl Store for SqliteStore {
         lease: &Lease,
         batches: &[SpaceBatch],
     ) -> Result<Vec<Result<(), BatchError>>, StoreError> {
-        commit::commit(&self.writer, lease, batches).await
+        commit::commit(&self.writer, &self.detector, lease, batches).await
     }
 
     async fn carry_lost(

@@ -106,6 +106,7 @@ impl SqliteStore {
             remover,
             readers: readers.await.map_err(failed)?,
             lock: Some(lock),
+            detector: Default::default(),
         })
     }
 }

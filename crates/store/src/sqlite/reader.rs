@@ -66,6 +66,7 @@ impl SqliteReader {
             remover: pool.clone(),
             readers: pool,
             lock: None,
+            detector: Default::default(),
         };
         Ok(SqliteReader { store })
     }

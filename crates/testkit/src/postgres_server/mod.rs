@@ -1,6 +1,7 @@
 //! A Postgres server for one test: in a folder of its own, reached by a socket in it,
 //! gone when the test is, however it ends.
 
+mod backup;
 pub mod proxy;
 mod small_disk;
 

@@ -7,10 +7,9 @@
 
 use std::collections::HashSet;
 
-use bucket::{BucketError, FlushError, ListedSegment, own_writers};
-use minca_record::content_id::ContentId;
+use bucket::{BucketError, FlushError, ListedSegment, forget_missing_segments, own_writers};
 use minca_record::segment::read_segment;
-use store::{Replacement, SegmentKey};
+use store::SegmentKey;
 
 use super::from_bucket::Feed;
 use super::reading_back::in_order;
@@ -43,7 +42,8 @@ async fn pull_all(feed: &Feed) -> Result<(), FlushError> {
     let gone = known.iter().filter(|key| !there.contains(key)).cloned();
     let gone: HashSet<SegmentKey> = gone.collect();
     if !gone.is_empty() {
-        forget(feed, gone).await?;
+        forget_missing_segments(&*shared.store, &shared.bucket, &feed.lease, space, gone).await?;
+        shared.due.committed(*space, 0);
     }
     // A store writer has one segment under a counter. If not, its first to be read is that one.
     known.retain(|segment| there.contains(segment));
@@ -85,33 +85,4 @@ async fn pull_segment(feed: &Feed, segment: &ListedSegment) -> Result<&'static s
     };
     feed.note_segment(segment, kept).await?;
     Ok("read")
-}
-
-/// Forgets segments that others took away, and has what no other segment holds written anew.
-async fn forget(feed: &Feed, gone: HashSet<SegmentKey>) -> Result<(), FlushError> {
-    let Feed {
-        shared,
-        space,
-        lease,
-        ..
-    } = feed;
-    let (mut held, mut lost) = (HashSet::new(), HashSet::new());
-    for row in shared.store.segments(space).await? {
-        match gone.contains(&SegmentKey::from(&row)) {
-            true => lost.extend(row.versions),
-            false => held.extend(row.versions),
-        }
-    }
-    let lost: Vec<ContentId> = lost.difference(&held).copied().collect();
-    shared.store.segment_again(lease, space, &lost).await?;
-    let forgotten = Replacement {
-        old: gone.into_iter().collect(),
-        ..Replacement::default()
-    };
-    shared
-        .store
-        .replace_segments(lease, space, &forgotten)
-        .await?;
-    shared.due.committed(*space, 0);
-    Ok(())
 }

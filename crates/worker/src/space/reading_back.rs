@@ -12,7 +12,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::pin::pin;
 
-use bucket::{BucketError, FlushError, ListedSegment, adopt_files};
+use bucket::{BucketError, FlushError, ListedSegment, adopt_files, forget_missing_segments};
 use engine::Event;
 use futures::StreamExt;
 use link::ToFront;
@@ -115,6 +115,7 @@ async fn read_all_back(feed: &Feed, lacks: Part) -> Result<(), NotReadBack> {
         shared.metrics.segments_lost.inc_by(lost);
     }
     let (store, now) = (&*shared.store, seconds_since_1970());
+    forget_missing_segments(store, &shared.bucket, &feed.lease, space, segments.unlisted).await?;
     adopt_files(store, &shared.bucket, &feed.lease, space, now).await?;
     store.mark_restored(&feed.lease, space).await?;
     // Versions that no segment holds as they are stored now, if any.
@@ -128,6 +129,8 @@ struct Segments<'a> {
     left: Vec<ListedSegment>,
     /// Where some are known.
     known: HashSet<([u8; 16], u64)>,
+    /// Recorded but not listed, for example because they were compacted after a database backup.
+    unlisted: HashSet<SegmentKey>,
 }
 
 impl<'a> Segments<'a> {
@@ -136,12 +139,13 @@ impl<'a> Segments<'a> {
         let mut left = feed.shared.bucket.list_segments(&feed.space).await?;
         let known = feed.shared.store.segment_keys(&feed.space).await?;
         let places = known.iter().map(|it| (it.writer, it.counter)).collect();
-        let known: HashSet<SegmentKey> = known.into_iter().collect();
-        left.retain(|segment| !known.contains(&SegmentKey::from(segment)));
+        let mut unlisted: HashSet<SegmentKey> = known.into_iter().collect();
+        left.retain(|segment| !unlisted.remove(&SegmentKey::from(segment)));
         Ok(Segments {
             feed,
             left,
             known: places,
+            unlisted,
         })
     }
 

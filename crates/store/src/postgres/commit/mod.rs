@@ -68,7 +68,7 @@ async fn together(
             Err(error) => return Err(failed(error)),
         }
     }
-    transaction.commit().await?;
+    transaction.commit_counted(lease.shard).await?;
     Ok(Some(answers))
 }
 
@@ -101,7 +101,7 @@ async fn one_by_one(
             }
         }
     }
-    transaction.commit().await?;
+    transaction.commit_counted(lease.shard).await?;
     Ok(answers)
 }
 

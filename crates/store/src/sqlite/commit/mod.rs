@@ -22,10 +22,11 @@ use sqlx::{Connection, SqliteConnection, SqlitePool};
 use super::error::{failed, is_constraint};
 use super::files::withheld;
 use super::lease::begin_fenced;
+use super::recovery::commit_counted;
 use super::{passes, runs};
 use crate::batch::{self, Counted};
 use crate::codec::to_integer;
-use crate::{BatchError, Lease, SpaceBatch, StoreError};
+use crate::{BatchError, Lease, RollbackDetector, SpaceBatch, StoreError};
 
 /// Why a batch was not written.
 enum Failure {
@@ -65,6 +66,7 @@ fn constraint_is(what: &'static str) -> impl FnOnce(sqlx::Error) -> Failure {
 
 pub(super) async fn commit(
     writer: &SqlitePool,
+    detector: &RollbackDetector,
     lease: &Lease,
     batches: &[SpaceBatch],
 ) -> Result<Vec<Result<(), BatchError>>, StoreError> {
@@ -84,7 +86,7 @@ pub(super) async fn commit(
             Err(Failure::Store(error)) => return Err(error),
         }
     }
-    transaction.commit().await.map_err(failed)?;
+    commit_counted(transaction, detector, lease.shard).await?;
     Ok(answers)
 }
 

@@ -1,0 +1,165 @@
+//! How a host responds to a database rollback.
+//!
+//! It recovers only at start-up, before any task runs. A running host restarts within its process,
+//! which discards every cache and makes every device reconnect and reconcile.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backon::{ExponentialBuilder, Retryable};
+use bucket::{Bucket, FlushError};
+use prometheus::{IntCounter, Registry};
+use store::{Holder, Shard};
+
+use super::{Host, HostError, LinkKind, random};
+use crate::config::Config;
+use crate::database::Database;
+use crate::restore;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(10);
+
+/// Why a running host cannot continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// The database lost commits. Call [`Host::restart`].
+    Rollback,
+    /// The host must be stopped, for this reason.
+    Fatal(&'static str),
+}
+
+/// The only state that survives a restart.
+#[derive(Clone)]
+pub(super) struct ProcessState {
+    holder: Holder,
+    link: LinkKind,
+    rollbacks: IntCounter,
+    is_restart: bool,
+}
+
+impl ProcessState {
+    pub(super) fn new(link: LinkKind) -> Result<ProcessState, HostError> {
+        Ok(ProcessState {
+            holder: Holder(random()?),
+            link,
+            rollbacks: IntCounter::new(
+                "minca_host_database_rollbacks_total",
+                "Times the database was found to have lost commits",
+            )?,
+            is_restart: false,
+        })
+    }
+
+    /// Stays the same, so that a restarted host need not wait for its own leases to expire.
+    pub(super) fn holder(&self) -> Holder {
+        self.holder
+    }
+
+    pub(super) fn link(&self) -> LinkKind {
+        self.link
+    }
+
+    pub(super) fn register(&self, registry: &Registry) -> prometheus::Result<()> {
+        registry.register(Box::new(self.rollbacks.clone()))
+    }
+
+    /// Whether no host has used this database, in which case the settings may name the wrong one.
+    pub(super) async fn is_first_use(&self, database: &Database) -> Result<bool, HostError> {
+        Ok(!self.is_restart && database.recovery().watermark().await?.checkpoint == 0)
+    }
+
+    /// Recovers the database if necessary. Returns the bucket with checkpoints enabled.
+    pub(super) async fn recover(
+        &self,
+        config: &Config,
+        database: &Database,
+        bucket: Bucket,
+    ) -> Result<Bucket, HostError> {
+        let recovered = Box::pin(restore::recover(config, database, &bucket)).await;
+        if let Some(restored) = recovered.map_err(HostError::Recovery)? {
+            self.rollbacks.inc_by(u64::from(!self.is_restart));
+            tracing::warn!(
+                spaces = restored.lost,
+                released_spaces = restored.released,
+                subscriptions = restored.lost_subscriptions,
+                unreadable_documents = restored.unreadable,
+                "database rollback detected: the database was older than the bucket, so spaces are \
+                 being restored from it; repeat any recent suspensions"
+            );
+        }
+        let recovery = database.recovery();
+        if self.is_first_use(database).await? {
+            recovery.advance_checkpoint().await?;
+        }
+        Ok(bucket.with_checkpoints(Arc::clone(recovery), database.is_shared()))
+    }
+}
+
+impl Host {
+    /// Monitors the host until it cannot continue.
+    pub async fn failure(&self) -> Failure {
+        let mut owned_shards = 0;
+        loop {
+            // Read first and reported last, because a rollback can also take the leases away.
+            let broken = self.broken();
+            if let Err(error) = self.check_for_rollback(&mut owned_shards).await {
+                // The worker reports outages.
+                tracing::debug!(%error, "the rollback check failed");
+            }
+            if self.database.recovery().detector().has_tripped() {
+                return Failure::Rollback;
+            }
+            if let Some(reason) = broken {
+                return Failure::Fatal(reason);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn check_for_rollback(&self, owned_shards: &mut usize) -> Result<(), FlushError> {
+        let recovery = &**self.database.recovery();
+        recovery.check_counters().await?;
+        let shards = (0..self.database.store().shards()).map(Shard);
+        let owned = shards.filter(|shard| self.worker.holds(*shard)).count();
+        // After a takeover, only the bucket shows whether the previous owner's commits were lost.
+        if owned > *owned_shards && self.database.is_shared() {
+            let status = self.bucket.checkpoint_status(recovery).await?;
+            if status.needs_recovery() {
+                status.begin_recovery(recovery).await?;
+                recovery.check_counters().await?;
+            }
+        }
+        *owned_shards = owned;
+        Ok(())
+    }
+
+    /// Stops the host after [`Failure::Rollback`] and starts it again on the same addresses.
+    ///
+    /// # Errors
+    /// [`HostError::HostKey`] if the database now belongs to another host. Other errors are retried.
+    pub async fn restart(self, config: &Config) -> Result<Host, HostError> {
+        tracing::error!(
+            "database rollback detected: committed writes are missing; disconnecting devices, \
+             discarding cached state and recovering"
+        );
+        let mut config = config.clone();
+        config.listen = self.listening;
+        config.metrics_listen = self.metrics_listening;
+        config.admin_listen = self.admin_listening;
+        let mut process = self.process.clone();
+        process.is_restart = true;
+        process.rollbacks.inc();
+        self.stop().await;
+        let backoff = ExponentialBuilder::new()
+            .with_jitter()
+            .with_max_delay(MAX_RESTART_DELAY)
+            .without_max_times();
+        let host = (|| Box::pin(Host::start_with(&config, process.clone())))
+            .retry(backoff)
+            .when(|error| !matches!(error, HostError::HostKey(_)))
+            .notify(|error, _| tracing::error!(%error, "the restart failed and will be retried"))
+            .await?;
+        tracing::info!("serving again after the database rollback");
+        Ok(host)
+    }
+}

@@ -1,0 +1,65 @@
+//! Backups of a test server, and ways to return to them.
+
+use std::process::{Command, Stdio};
+
+use super::{LOGIN, Server, as_user, data_in, run};
+
+impl Server {
+    /// Takes a base backup of the running server.
+    pub fn base_backup(&self) {
+        run(self
+            .client("pg_basebackup")
+            .args(["--checkpoint=fast", "--no-sync", "--no-manifest", "-D"])
+            .arg(self.folder.path().join("backup")));
+    }
+
+    /// Crashes the server, starts the base backup as a standby at its address, and promotes it.
+    pub fn fail_over(&mut self) {
+        self.replace_data();
+        let data = data_in(self.folder.path());
+        run(as_user("touch".as_ref()).arg(data.join("standby.signal")));
+        self.start_again();
+        run(as_user(&self.programs.join("pg_ctl"))
+            .args(["promote", "--wait", "-D"])
+            .arg(data)
+            .stdout(Stdio::null()));
+    }
+
+    /// Crashes the server and starts the base backup on the same timeline, like a disk snapshot.
+    pub fn revert_to_snapshot(&mut self) {
+        self.replace_data();
+        self.start_again();
+    }
+
+    /// Takes a logical backup.
+    pub fn dump(&self) {
+        run(self
+            .client("pg_dump")
+            .args(["--format=custom", "--no-sync", "--dbname=postgres", "-f"])
+            .arg(self.folder.path().join("dump")));
+    }
+
+    /// Restores the logical backup in place. Open connections survive.
+    pub fn restore_dump(&self) {
+        let mut command = self.client("pg_restore");
+        command
+            .args(["--clean", "--single-transaction", "--dbname=postgres"])
+            .arg(self.folder.path().join("dump"));
+        // It can lose a deadlock against a running host.
+        assert!((0..5).any(|_| command.status().unwrap().success()));
+    }
+
+    fn replace_data(&mut self) {
+        self.crash();
+        let data = data_in(self.folder.path());
+        std::fs::remove_dir_all(&data).unwrap();
+        let backup = self.folder.path().join("backup");
+        run(Command::new("cp").arg("-a").arg(backup).arg(data));
+    }
+
+    fn client(&self, program: &str) -> Command {
+        let mut command = as_user(&self.programs.join(program));
+        command.args(["-U", LOGIN, "-h"]).arg(self.folder.path());
+        command
+    }
+}
