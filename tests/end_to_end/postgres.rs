@@ -240,7 +240,7 @@ async fn a_host_that_stands_by_for_another_says_how_it_is_and_serves_once_a_leas
     assert_eq!(ask("/live").await.unwrap().0, 200);
     eventually_eq!(
         ask("/ready").await.unwrap(),
-        (503, "a lease of the database\n".to_owned())
+        (503, "waiting for a database lease\n".to_owned())
     );
     let client = AdminClient::new(folder.path());
     let refused = client.send(Method::GET, "/admin/carried", Vec::new()).await;

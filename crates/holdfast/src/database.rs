@@ -3,7 +3,9 @@
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use backon::{ExponentialBuilder, Retryable};
 use store::postgres::{Migrated, migrate};
 use store::{
     AuditTrail, HostingStore, OpenError, PostgresStore, RecoveryStore, SqliteReader, SqliteStore,
@@ -144,6 +146,38 @@ pub async fn bring_up_to_date(
 ) -> Result<Migrated, DatabaseError> {
     let options = config.postgres()?.ok_or(DatabaseError::NoPostgres)?;
     Ok(migrate(&options, shards).await?)
+}
+
+/// Retries `attempt` for up to `limit` while Postgres is unreachable, starting, full or read-only.
+/// Calls `report` with the first cause and with each change of cause.
+///
+/// # Errors
+/// Any other error at once, or the last one after `limit`.
+pub async fn wait_for<T, F: Future<Output = Result<T, DatabaseError>>>(
+    attempt: impl FnMut() -> F,
+    limit: Duration,
+    mut report: impl FnMut(&str),
+) -> Result<T, DatabaseError> {
+    let backoff = ExponentialBuilder::new()
+        .with_min_delay(Duration::from_millis(100))
+        .with_max_delay(Duration::from_secs(2))
+        .without_max_times()
+        .with_jitter();
+    let (started, mut reported) = (Instant::now(), String::new());
+    attempt
+        .retry(backoff)
+        .when(|error| {
+            matches!(error, DatabaseError::Postgres(error) if error.is_transient())
+                && started.elapsed() < limit
+        })
+        .notify(|error, _| {
+            let cause = error.to_string();
+            if cause != reported {
+                report(&cause);
+                reported = cause;
+            }
+        })
+        .await
 }
 
 fn in_folder(config: &Config, source: OpenError) -> DatabaseError {

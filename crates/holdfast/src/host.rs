@@ -4,6 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bucket::{Bucket, BucketError, ProbeError};
 use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity};
@@ -22,9 +23,9 @@ use crate::admin::{self, AddressList, Admin, AdminToken};
 use crate::bucket_pause::is_paused;
 use crate::clock::seconds_since_1970;
 use crate::config::{Config, HostingConfigError};
-use crate::database::{Database, DatabaseError};
+use crate::database::{Database, DatabaseError, wait_for};
 use crate::host_key::{self, HOST_DID_FACT, HostKeyError, KeptData, Made};
-use crate::metrics_server::{LateRoutes, MetricsServer, NotReady, serve_until};
+use crate::metrics_server::{LateRoutes, MetricsServer, NotReady, ReadyCheck, serve_until};
 use crate::open_bucket::{OpenBucketError, open_bucket};
 use crate::private_file;
 use crate::subscriptions::{self, Hosting, SpacesChanged, Upkeep, UpkeepParts};
@@ -134,10 +135,7 @@ impl Host {
 
     async fn start_with(config: &Config, process: ProcessState) -> Result<Host, HostError> {
         let policy = config.hosting()?;
-        let database = Database::open(config).await?;
-        let store = Arc::clone(database.store());
-        // Before the key: a start that fails for a port makes no host.
-        let listener = listen(config.listen).await?;
+        // First, so that health probes are answered however long the rest takes.
         let metrics_server =
             MetricsServer::bind(config.metrics_listen)
                 .await
@@ -145,6 +143,24 @@ impl Host {
                     address: config.metrics_listen,
                     source,
                 })?;
+        let metrics_listening = metrics_server
+            .local_address()
+            .unwrap_or(config.metrics_listen);
+        let (registry, late) = (Registry::new(), Late::default());
+        let stop_serving = watch::Sender::new(false);
+        late.waiting_for("the database");
+        let health =
+            metrics_server.serve(registry.clone(), late.readiness(), stopped(&stop_serving));
+        let health = tokio::spawn(health);
+        let report = |cause: &str| {
+            tracing::warn!(cause, "waiting for the database");
+            late.waiting_for(&format!("the database: {cause}"));
+        };
+        let database = wait_for(|| Box::pin(Database::open(config)), Duration::MAX, report).await?;
+        late.waiting_for("the bucket");
+        let store = Arc::clone(database.store());
+        // Before the key: a start that fails for a port makes no host.
+        let listener = listen(config.listen).await?;
         let admin_listener = listen(config.admin_listen).await?;
         let bucket = open_bucket(config).await?;
         bucket.probe().await?;
@@ -163,7 +179,6 @@ impl Host {
             })?;
         let address_of = |address: std::io::Result<SocketAddr>, asked| address.unwrap_or(asked);
         let listening = address_of(listener.local_addr(), config.listen);
-        let metrics_listening = address_of(metrics_server.local_address(), config.metrics_listen);
         let admin_listening = address_of(admin_listener.local_addr(), config.admin_listen);
         let address_file = config.data.join(admin::ADDRESS_FILE);
         let called = reachable(admin_listening).to_string();
@@ -172,17 +187,15 @@ impl Host {
             HostError::Token { path, source }
         })?;
 
-        let registry = Registry::new();
         let front_metrics = FrontMetrics::register(&registry)?;
         let worker_metrics = WorkerMetrics::register(&registry)?;
         process.register(&registry)?;
-        let late = Late::default();
-        // Where other processes hold all leases, this one stands by, and is asked how it is.
-        let (stop_serving, serving) = serve_operator(
-            (metrics_server, registry),
+        let serving = serve_operator(
+            health,
             admin_listener,
             &late,
             Arc::clone(&addresses),
+            &stop_serving,
         );
         let bucket = process.recover(config, &database, bucket).await?;
         let (front_end, worker_end) = match process.link() {
@@ -209,6 +222,7 @@ impl Host {
                 changed: Arc::clone(&due),
             }),
         };
+        late.waiting_for("a database lease");
         let worker = Worker::start(
             WorkerConfig {
                 is_paused,
@@ -355,30 +369,42 @@ impl Host {
 struct Late {
     worker: Arc<OnceLock<Arc<Worker>>>,
     admin: LateRoutes,
+    /// The answer of `/ready` until the worker has started.
+    status: watch::Sender<String>,
 }
 
-/// Serves metrics and health, and the operator's calls, from now on, until it is told to stop or the
-/// sender is gone.
+impl Late {
+    fn waiting_for(&self, dependency: &str) {
+        self.status
+            .send_replace(format!("waiting for {dependency}"));
+    }
+
+    fn readiness(&self) -> ReadyCheck {
+        let late = self.clone();
+        Arc::new(move || match late.worker.get() {
+            Some(worker) => worker.readiness().map_err(NotReady),
+            None => Err(NotReady(late.status.borrow().clone())),
+        })
+    }
+}
+
+/// Completes when `stop` is set or dropped.
+fn stopped(stop: &watch::Sender<bool>) -> impl Future<Output = ()> + use<> {
+    let mut stop = stop.subscribe();
+    async move { drop(stop.wait_for(|stop| *stop).await) }
+}
+
+/// Serves the admin API until `stop`. The returned task also waits for the `health` server.
 fn serve_operator(
-    (server, registry): (MetricsServer, Registry),
+    health: JoinHandle<std::io::Result<()>>,
     admin: TcpListener,
     late: &Late,
     addresses: Arc<AddressList>,
-) -> (watch::Sender<bool>, JoinHandle<()>) {
-    let (stop_serving, stop) = watch::channel(false);
-    let stopped = || {
-        let mut stop = stop.clone();
-        // An error means that the host is gone, which is as good a reason.
-        async move { drop(stop.wait_for(|stop| *stop).await) }
-    };
-    let worker = Arc::clone(&late.worker);
-    let ready = Arc::new(move || match worker.get() {
-        Some(worker) if worker.is_ready() => Ok(()),
-        _ => Err(NotReady("a lease of the database".to_owned())),
-    });
-    let metrics = server.serve(registry, ready, stopped());
-    let admin = serve_until(admin, late.admin.router(), stopped());
-    let task = tokio::spawn(async move {
+    stop: &watch::Sender<bool>,
+) -> JoinHandle<()> {
+    let metrics = async { health.await? };
+    let admin = serve_until(admin, late.admin.router(), stopped(stop));
+    tokio::spawn(async move {
         tokio::select! {
             (metrics, admin) = async { tokio::join!(metrics, admin) } => {
                 for error in [metrics, admin].into_iter().filter_map(Result::err) {
@@ -388,8 +414,7 @@ fn serve_operator(
             // Never ends.
             () = addresses.keep() => {}
         }
-    });
-    (stop_serving, task)
+    })
 }
 
 /// An address a host listens on, as one that can be called.

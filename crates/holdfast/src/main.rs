@@ -80,6 +80,9 @@ struct MigrateArgs {
         value_parser = clap::value_parser!(u32).range(1..=1024)
     )]
     shards: Option<u32>,
+    /// Seconds to wait for a database that is not up yet
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    wait_seconds: u64,
     #[command(flatten)]
     config: ConfigArgs,
 }
@@ -196,7 +199,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             say(&format!("{did}\n"))?;
             Ok(ExitCode::SUCCESS)
         }
-        Command::Migrate(args) => runtime.block_on(migrate(&settings(innermost)?, args.shards)),
+        Command::Migrate(args) => runtime.block_on(migrate(&settings(innermost)?, &args)),
         Command::Restore(args) => {
             runtime.block_on(restore_command(&settings(innermost)?, args.all))
         }
@@ -405,8 +408,18 @@ fn hosting_notice(hosting: &HostingConfig, address: SocketAddr) -> String {
 }
 
 /// Migrates, and says from where to where.
-async fn migrate(loaded: &Loaded, shards: Option<u32>) -> Result<ExitCode> {
-    let migrated = database::bring_up_to_date(&loaded.config, shards).await?;
+async fn migrate(loaded: &Loaded, args: &MigrateArgs) -> Result<ExitCode> {
+    let migrated = database::wait_for(
+        || database::bring_up_to_date(&loaded.config, args.shards),
+        std::time::Duration::from_secs(args.wait_seconds),
+        |cause| {
+            drop(writeln!(
+                std::io::stderr(),
+                "Waiting for the database: {cause}"
+            ))
+        },
+    )
+    .await?;
     say(&format!(
         "The schema is at version {} (before: {}).\nShards: {}.\n",
         migrated.to, migrated.from, migrated.shards

@@ -16,17 +16,26 @@ pub(crate) fn unavailable(what: &str) -> StoreError {
 /// What a failure of the driver's, and not of the database, means.
 pub(crate) fn of_driver(error: &sqlx::Error) -> StoreError {
     match error {
-        sqlx::Error::PoolTimedOut => unavailable("no connection came free in time"),
+        sqlx::Error::PoolTimedOut => {
+            unavailable("all connections are busy; check the disk's latency and load")
+        }
         sqlx::Error::PoolClosed => unavailable("the store is closed"),
-        sqlx::Error::Io(_) => unavailable("input or output failed"),
-        sqlx::Error::Tls(_) => unavailable("no connection by TLS came about"),
-        sqlx::Error::WorkerCrashed => unavailable("the connection's thread ended"),
-        sqlx::Error::Configuration(_) => unavailable("a connection is not set up as it must be"),
+        sqlx::Error::Io(error) => unavailable(&format!(
+            "I/O failed: {error}; check the disk and this process's limits"
+        )),
+        sqlx::Error::WorkerCrashed => {
+            unavailable("a connection's thread crashed; restart the host if this persists")
+        }
+        sqlx::Error::Configuration(error) => {
+            unavailable(&format!("a connection could not be set up: {error}"))
+        }
         sqlx::Error::RowNotFound => corrupt("a row that must be there is not"),
         sqlx::Error::ColumnDecode { .. }
         | sqlx::Error::Decode(_)
         | sqlx::Error::ColumnNotFound(_) => corrupt("a column is not of the type it must be"),
         sqlx::Error::Encode(_) => corrupt("a value can't be written as the database has it"),
-        _ => unavailable("the database's driver failed"),
+        _ => unavailable(
+            "the database driver failed unexpectedly; restart the host and report this as a bug",
+        ),
     }
 }

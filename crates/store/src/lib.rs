@@ -199,8 +199,11 @@ pub enum StoreError {
     /// The database did not answer, or answered that it can't now. Worth trying again.
     #[error("the database is unavailable: {0}")]
     Unavailable(String),
+    /// This operation failed, for example in a deadlock, while others may succeed. Worth retrying.
+    #[error("the database aborted an operation: {0}")]
+    Aborted(String),
     /// What is stored is not what this program writes. Trying again won't help.
-    #[error("the database holds what it should not: {0}")]
+    #[error("the database has invalid contents: {0}; check it with `holdfast verify`")]
     Corrupt(String),
     /// The schema is not one this program knows.
     #[error("the database's schema is at version {found}, and this program's is version {known}")]
@@ -585,6 +588,8 @@ pub trait Store: Send + Sync + 'static {
     async fn host_fact(&self, name: &str) -> Result<Option<String>, StoreError>;
     /// Keeps a fact unless there is one by that name; returns the one that is kept.
     async fn keep_host_fact(&self, name: &str, value: &str) -> Result<String, StoreError>;
+    /// Checks that the database accepts new data, by writing and deleting 128 KiB. Needs no lease.
+    async fn probe(&self) -> Result<(), StoreError>;
     /// Finishes what is under way and closes the database.
     async fn close(&self);
 }

@@ -228,8 +228,9 @@ fn of_batch(error: BatchError) -> StoreFailure {
 pub(crate) fn failure_of(error: &StoreError) -> StoreFailure {
     match error {
         StoreError::Fenced | StoreError::NotHeld | StoreError::Deleting => StoreFailure::Lost,
-        StoreError::Unavailable(_) | StoreError::Corrupt(_) | StoreError::UnknownSchema { .. } => {
-            StoreFailure::Unavailable
-        }
+        StoreError::Unavailable(_)
+        | StoreError::Aborted(_)
+        | StoreError::Corrupt(_)
+        | StoreError::UnknownSchema { .. } => StoreFailure::Unavailable,
     }
 }

@@ -280,6 +280,6 @@ impl Housekeeping {
 fn is_told(error: &FlushError) -> bool {
     matches!(
         error,
-        FlushError::Store(StoreError::Unavailable(_) | StoreError::Fenced)
+        FlushError::Store(StoreError::Unavailable(_) | StoreError::Aborted(_) | StoreError::Fenced)
     )
 }

@@ -16,7 +16,7 @@ use store::{Holder, Lease, Shard, StepKind, Store, StoreError, TakeLease};
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep, sleep_until, timeout_at};
 
-use crate::outage::StoreLog;
+use crate::outage::{StoreLog, timed_out};
 
 /// Leases asked for at once. Commits and reads use the same connections.
 const ASKED_AT_ONCE: usize = 4;
@@ -194,9 +194,8 @@ impl Keeper {
         let asked = stream::iter(shards).map(|shard| async move {
             let asked = timeout_at(deadline, self.ask_for(shard)).await;
             let no_answer = |_| {
-                let error = || StoreError::Unavailable("no answer came in time".to_owned());
-                self.log.note::<()>(StepKind::Lease, &Err(error()));
-                Asked::Failed(error())
+                self.log.note::<()>(StepKind::Lease, &Err(timed_out()));
+                Asked::Failed(timed_out())
             };
             (shard, asked.unwrap_or_else(no_answer))
         });

@@ -1,166 +1,268 @@
-//! What the log says of a store that fails: once that it does, and why, and once that it
-//! works again. Metrics count each time.
+//! Tracks database outages for the log, the metrics and `/ready`.
 //!
-//! Much goes through the store at once, and a store may do one thing and not another: a full
-//! disk takes no commit, and is read all the same. So what failed has to work again, and for
-//! a moment, before the store is said to.
+//! A database can fail in part: a full disk rejects commits but serves reads and lease renewals.
+//! Failures are therefore tracked per kind of operation. Each one also schedules a write probe,
+//! which keeps the state current when an unready host gets no traffic.
 
-use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use prometheus::IntCounterVec;
-use store::{StepKind, StoreError};
-use tokio::time::{Duration, Instant};
+use store::{StepKind, Store, StoreError};
+use tokio::time::{Duration, Instant, timeout};
 
-/// Connections that were lost are found out one after the other.
-const CALM: Duration = Duration::from_secs(1);
-/// What failed and was not tried again for this long isn't going to be: nobody waits for it.
-const GIVEN_UP: Duration = Duration::from_secs(60);
+/// An outage ends after this long without a failure: dead connections are found one by one.
+const SETTLE: Duration = Duration::from_secs(1);
+/// Failures further apart than this are unrelated. Commits are retried at least every 5 s.
+const MAX_GAP: Duration = Duration::from_secs(15);
+/// A failed operation that is not retried within this time no longer keeps an outage open.
+const ABANDONED: Duration = Duration::from_secs(60);
+/// With the probe interval, less than [`MAX_GAP`].
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-fn word(step: StepKind) -> &'static str {
-    match step {
-        StepKind::Read => "read",
-        StepKind::Lease => "lease",
-        StepKind::Segment => "segment",
-        StepKind::Space => "space",
-        StepKind::Commit => "commit",
+/// The error of an operation that the worker stopped waiting for.
+pub(crate) fn timed_out() -> StoreError {
+    StoreError::Unavailable(
+        "it did not answer in time; check its load, its locks and the network".to_owned(),
+    )
+}
+
+/// Ordered so that the success of a step vouches for the steps before it, but not for the probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Operation {
+    Step(StepKind),
+    Probe,
+}
+
+impl Operation {
+    fn label(self) -> &'static str {
+        match self {
+            Operation::Step(StepKind::Read) => "read",
+            Operation::Step(StepKind::Lease) => "lease",
+            Operation::Step(StepKind::Segment) => "segment",
+            Operation::Step(StepKind::Space) => "space",
+            Operation::Step(StepKind::Commit) => "commit",
+            Operation::Probe => "probe",
+        }
     }
 }
 
-/// Hears how every step of the store went.
+/// Observes the result of every store operation.
 #[derive(Debug)]
 pub(crate) struct StoreLog {
     outage: Mutex<Option<Outage>>,
+    probe_due: AtomicBool,
+    /// How long an operation must keep failing before the host is unready.
+    grace: Duration,
     failures: IntCounterVec,
 }
 
 impl StoreLog {
-    /// `failures` counts steps that failed, by what was asked.
-    pub(crate) fn new(failures: IntCounterVec) -> StoreLog {
+    /// `failures` counts failed operations by kind. `lease` is the duration of a lease.
+    pub(crate) fn new(failures: IntCounterVec, lease: Duration) -> StoreLog {
         StoreLog {
             outage: Mutex::new(None),
+            probe_due: AtomicBool::new(false),
+            // A lease that cannot be renewed is paused after the same time.
+            grace: lease.min(MAX_GAP) * 2 / 3,
             failures,
         }
     }
 
-    /// Notes how a step went.
-    pub(crate) fn note<T>(&self, step: StepKind, answer: &Result<T, StoreError>) {
-        let error = match answer {
-            Err(error @ (StoreError::Unavailable(_) | StoreError::UnknownSchema { .. })) => error,
-            // That is not the store's failing as a whole, and won't pass.
-            Err(error @ StoreError::Corrupt(_)) => {
-                self.failures.with_label_values(&[word(step)]).inc();
-                tracing::error!(%error, "the store failed");
-                return;
-            }
+    /// Records the result of an operation.
+    pub(crate) fn note<T>(&self, step: StepKind, result: &Result<T, StoreError>) {
+        match result {
             Ok(_) | Err(StoreError::Fenced | StoreError::NotHeld | StoreError::Deleting) => {
-                return self.worked(step);
+                self.succeeded(Operation::Step(step));
             }
-        };
-        self.failures.with_label_values(&[word(step)]).inc();
-        let mut outage = self.outage.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
-        match &mut *outage {
-            Some(outage) => outage.failed(now, step),
-            None => {
-                *outage = Some(Outage::new(now, step));
-                tracing::error!(%error, "the store fails; what it can't do now is tried again");
+            Err(error) => self.failed(Operation::Step(step), error),
+        }
+    }
+
+    /// How often to call [`StoreLog::probe`].
+    pub(crate) fn probe_interval(&self) -> Duration {
+        self.grace / 4
+    }
+
+    /// Probes the store if anything has failed since the last probe began.
+    pub(crate) async fn probe(&self, store: &dyn Store) {
+        if self.probe_due.swap(false, Ordering::Relaxed) {
+            match timeout(PROBE_TIMEOUT, store.probe()).await {
+                Ok(Ok(())) => self.succeeded(Operation::Probe),
+                Ok(Err(error)) => self.failed(Operation::Probe, &error),
+                Err(_) => self.failed(Operation::Probe, &timed_out()),
             }
         }
     }
 
-    fn worked(&self, step: StepKind) {
-        let mut outage = self.outage.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_over = |outage: &mut Outage| outage.worked(Instant::now(), step);
-        if let Some(lasted) = outage.as_mut().and_then(is_over) {
-            *outage = None;
-            let seconds = lasted.as_secs_f64();
-            tracing::info!(seconds, "the store works again");
+    /// The latest cause of the current outage, if there is one.
+    pub(crate) fn cause(&self) -> Option<String> {
+        Some(self.outage.lock().as_ref()?.logged.clone())
+    }
+
+    /// The cause of a failure that has outlasted the grace period and is still occurring.
+    pub(crate) fn persistent_failure(&self) -> Option<String> {
+        let outage = self.outage.lock();
+        let streak = outage.as_ref()?.streaks.values().rfind(|streak| {
+            streak.last - streak.since >= self.grace && streak.last.elapsed() < MAX_GAP
+        })?;
+        Some(streak.cause.clone())
+    }
+
+    fn failed(&self, operation: Operation, error: &StoreError) {
+        self.failures.with_label_values(&[operation.label()]).inc();
+        self.probe_due.store(true, Ordering::Relaxed);
+        // These may concern a single space. The probe finds out whether they affect all.
+        let is_isolated = operation != Operation::Probe
+            && matches!(error, StoreError::Corrupt(_) | StoreError::Aborted(_));
+        if is_isolated && matches!(error, StoreError::Corrupt(_)) {
+            tracing::error!(%error, "a database operation failed");
+            return;
+        }
+        let (now, cause) = (Instant::now(), error.to_string());
+        let mut outage = self.outage.lock();
+        let outage = outage.get_or_insert_with(|| {
+            tracing::error!(%error, "database operations are failing; retrying");
+            Outage {
+                began: now,
+                logged: cause.clone(),
+                recent_causes: BTreeMap::new(),
+                streaks: BTreeMap::new(),
+                healthy_since: None,
+            }
+        });
+        outage.recent_causes.retain(|_, seen| now - *seen < MAX_GAP);
+        if outage.recent_causes.insert(cause.clone(), now).is_none() && outage.logged != cause {
+            tracing::error!(%error, "the database outage has a new cause");
+            outage.logged.clone_from(&cause);
+        }
+        let since = match outage.streaks.get(&operation) {
+            Some(streak) if !is_isolated && now - streak.last < MAX_GAP => streak.since,
+            _ => now,
+        };
+        outage.streaks.insert(
+            operation,
+            Streak {
+                since,
+                last: now,
+                cause,
+            },
+        );
+        outage.healthy_since = None;
+    }
+
+    fn succeeded(&self, operation: Operation) {
+        let mut guard = self.outage.lock();
+        let Some(outage) = &mut *guard else { return };
+        // A probe that never reproduced the failure does not show that it has ended.
+        if operation == Operation::Probe && !outage.streaks.contains_key(&operation) {
+            return;
+        }
+        outage
+            .streaks
+            .retain(|failing, streak| *failing > operation && streak.last.elapsed() < ABANDONED);
+        if outage.streaks.is_empty() {
+            let since = *outage.healthy_since.get_or_insert_with(Instant::now);
+            if since.elapsed() >= SETTLE {
+                let seconds = (since - outage.began).as_secs_f64();
+                tracing::info!(seconds, "the database has recovered");
+                *guard = None;
+            }
         }
     }
 }
 
-/// A time in which the store fails.
 #[derive(Debug)]
 struct Outage {
     began: Instant,
-    last_failure: Instant,
-    /// What failed and did not work since.
-    failing: BTreeSet<StepKind>,
-    /// Since when that is nothing.
-    works_since: Option<Instant>,
+    /// The cause that was logged last.
+    logged: String,
+    /// When each cause was last seen, so that alternating causes are logged once each.
+    recent_causes: BTreeMap<String, Instant>,
+    streaks: BTreeMap<Operation, Streak>,
+    healthy_since: Option<Instant>,
 }
 
-impl Outage {
-    fn new(now: Instant, step: StepKind) -> Outage {
-        Outage {
-            began: now,
-            last_failure: now,
-            failing: BTreeSet::from([step]),
-            works_since: None,
-        }
-    }
-
-    fn failed(&mut self, now: Instant, step: StepKind) {
-        self.last_failure = now;
-        self.failing.insert(step);
-        self.works_since = None;
-    }
-
-    /// How long it lasted, if it is over.
-    fn worked(&mut self, now: Instant, step: StepKind) -> Option<Duration> {
-        self.failing.retain(|failing| *failing > step);
-        if self.failing.is_empty() {
-            let since = *self.works_since.get_or_insert(now);
-            return (now - since >= CALM).then(|| since - self.began);
-        }
-        (now - self.last_failure >= GIVEN_UP).then(|| self.last_failure - self.began)
-    }
+/// Consecutive failures of one kind of operation.
+#[derive(Debug)]
+struct Streak {
+    since: Instant,
+    last: Instant,
+    cause: String,
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::advance;
+
     use super::*;
 
-    fn seconds(seconds: u64) -> Duration {
-        Duration::from_secs(seconds)
+    const COMMIT: Operation = Operation::Step(StepKind::Commit);
+
+    fn log() -> StoreLog {
+        let failures = IntCounterVec::new(prometheus::opts!("failures", "help"), &["step"]);
+        StoreLog::new(failures.unwrap(), Duration::from_secs(15))
     }
 
-    #[test]
-    fn an_outage_is_over_once_what_failed_has_worked_for_a_moment() {
-        let began = Instant::now();
-        let mut outage = Outage::new(began, StepKind::Commit);
-        outage.failed(began + seconds(5), StepKind::Lease);
-        assert_eq!(outage.worked(began + seconds(6), StepKind::Read), None);
-        assert_eq!(outage.worked(began + seconds(7), StepKind::Commit), None);
-        // A connection that had not been found out.
-        outage.failed(began + seconds(8), StepKind::Read);
-        assert_eq!(outage.worked(began + seconds(9), StepKind::Lease), None);
-        let over = outage.worked(began + seconds(10), StepKind::Read);
-        assert_eq!(over, Some(seconds(9)));
-    }
-
-    #[test]
-    fn a_store_that_is_read_and_takes_nothing_still_fails() {
-        let began = Instant::now();
-        let mut outage = Outage::new(began, StepKind::Commit);
-        for second in 1..40 {
-            let now = began + seconds(second);
-            assert_eq!(outage.worked(now, StepKind::Read), None);
-            assert_eq!(outage.worked(now, StepKind::Lease), None);
-            if second % 30 == 0 {
-                outage.failed(now, StepKind::Commit);
-            }
+    /// Fails `operation` once a second while lease renewals succeed.
+    async fn fail_for(log: &StoreLog, seconds: u32, operation: Operation, error: StoreError) {
+        for _ in 0..seconds {
+            advance(Duration::from_secs(1)).await;
+            log.failed(operation, &error);
+            log.note(StepKind::Lease, &Ok(()));
         }
     }
 
-    #[test]
-    fn what_nobody_tries_again_ends_an_outage_too() {
-        let began = Instant::now();
-        let mut outage = Outage::new(began, StepKind::Commit);
-        outage.failed(began + seconds(3), StepKind::Commit);
-        assert_eq!(outage.worked(began + seconds(62), StepKind::Lease), None);
-        let over = outage.worked(began + seconds(63), StepKind::Lease);
-        assert_eq!(over, Some(seconds(3)));
+    #[tokio::test(start_paused = true)]
+    async fn failing_commits_are_persistent_after_the_grace_period_until_one_succeeds() {
+        let log = log();
+        fail_for(&log, 9, COMMIT, timed_out()).await;
+        assert_eq!(log.persistent_failure(), None);
+        log.succeeded(Operation::Probe);
+        fail_for(&log, 2, COMMIT, timed_out()).await;
+        assert_eq!(log.persistent_failure(), Some(timed_out().to_string()));
+        log.succeeded(COMMIT);
+        assert_eq!(log.persistent_failure(), None);
+        assert!(log.cause().is_some());
+        advance(SETTLE).await;
+        log.note(StepKind::Read, &Ok(()));
+        assert_eq!(log.cause(), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failure_that_is_not_retried_expires() {
+        let log = log();
+        fail_for(&log, 11, COMMIT, timed_out()).await;
+        advance(MAX_GAP).await;
+        assert_eq!(log.persistent_failure(), None);
+        for wait in [ABANDONED, SETTLE] {
+            advance(wait).await;
+            log.note(StepKind::Lease, &Ok(()));
+        }
+        assert_eq!(log.cause(), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn errors_of_one_space_are_persistent_only_if_the_probe_has_them_too() {
+        for kind in [StoreError::Aborted, StoreError::Corrupt] {
+            let log = log();
+            fail_for(&log, 60, COMMIT, kind(String::new())).await;
+            assert_eq!(log.persistent_failure(), None);
+            fail_for(&log, 11, Operation::Probe, kind(String::new())).await;
+            log.succeeded(COMMIT);
+            assert!(log.persistent_failure().is_some());
+            log.succeeded(Operation::Probe);
+            assert_eq!(log.persistent_failure(), None);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn alternating_causes_are_logged_once_each() {
+        let log = log();
+        for (cause, logged) in [("a", "a"), ("b", "b"), ("a", "b"), ("c", "c")] {
+            fail_for(&log, 1, COMMIT, StoreError::Unavailable(cause.to_owned())).await;
+            assert!(log.cause().unwrap().ends_with(logged));
+        }
     }
 }

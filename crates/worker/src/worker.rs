@@ -81,6 +81,7 @@ impl From<Arc<dyn Store>> for Stores {
 /// A running worker. Dropping it leaves its tasks running; call [`Worker::stop`].
 pub struct Worker {
     shared: Arc<Shared>,
+    log: Arc<StoreLog>,
     orders: mpsc::Sender<Order>,
     flusher: Flusher,
     /// Taken by whoever stops the worker.
@@ -109,9 +110,9 @@ impl Worker {
         end: WorkerEnd,
         metrics: WorkerMetrics,
     ) -> Result<Worker, StartError> {
-        let log = Arc::new(StoreLog::new(metrics.store_failures.clone()));
+        let log = Arc::new(StoreLog::new(metrics.store_failures.clone(), config.lease));
         let heard = StoreAround {
-            store: stores.spaces,
+            store: Arc::clone(&stores.spaces),
             around: Heard(Arc::clone(&log)),
         };
         let store: Arc<dyn Store> = Arc::new(heard);
@@ -120,7 +121,13 @@ impl Worker {
             .hosting
             .map(|hosting| Carrying::new(hosting, Arc::clone(&log)));
         let carrying = carrying.map(Arc::new);
-        let keeper = Keeper::start(Arc::clone(&store), log, holder, config.lease, count);
+        let keeper = Keeper::start(
+            Arc::clone(&store),
+            Arc::clone(&log),
+            holder,
+            config.lease,
+            count,
+        );
         let (keeper, held) = keeper.await?;
         let (stop_leases, leases_stop) = watch::channel(false);
         let pool = VerifyPool::start(config.verify_threads)?;
@@ -164,9 +171,19 @@ impl Worker {
         if let Some(carrying) = carrying {
             tokio::spawn(hosting::run(Arc::clone(&shared), carrying, orders.clone()));
         }
+        let (prober, mut probe_stop) = (Arc::clone(&log), leases_stop.clone());
+        tokio::spawn(async move {
+            while tokio::time::timeout(prober.probe_interval(), probe_stop.changed())
+                .await
+                .is_err()
+            {
+                prober.probe(&*stores.spaces).await;
+            }
+        });
         Ok(Worker {
             flusher: Flusher::start(Arc::clone(&shared)),
             shared,
+            log,
             orders,
             tasks: Mutex::new(Some(Tasks {
                 router: tokio::spawn(router),
@@ -176,9 +193,27 @@ impl Worker {
         })
     }
 
-    /// Whether it holds a shard at least.
+    /// Whether [`Worker::readiness`] passes.
     pub fn is_ready(&self) -> bool {
-        !self.shared.held.borrow().is_empty()
+        self.readiness().is_ok()
+    }
+
+    /// Checks that the worker holds a lease and that the database is not failing persistently.
+    /// The bucket is not considered, because commits do not depend on it.
+    ///
+    /// # Errors
+    /// The cause, for the operator.
+    pub fn readiness(&self) -> Result<(), String> {
+        if let Some(cause) = self.log.persistent_failure() {
+            return Err(cause);
+        }
+        if self.shared.held.borrow().is_empty() {
+            return Err(self
+                .log
+                .cause()
+                .unwrap_or_else(|| "waiting for a database lease".to_owned()));
+        }
+        Ok(())
     }
 
     /// Whether it holds this shard.

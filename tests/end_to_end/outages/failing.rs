@@ -18,8 +18,8 @@ use crate::kit::{Kit, WAIT, body, found, is_loud, logged, now};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::Proxy;
 
-pub(super) const FAILS: &str = "the store fails; what it can't do now is tried again";
-const WORKS: &str = "the store works again";
+pub(super) const FAILS: &str = "database operations are failing; retrying";
+const WORKS: &str = "the database has recovered";
 /// Written at each step of an outage.
 const VERSIONS: usize = 5;
 
@@ -156,7 +156,8 @@ impl Failing {
         assert!(self.written.iter().all(|id| other.holdings().holds(id)));
         connection.close(&mut other).await;
         self.connection.close(&mut self.device).await;
-        let loud = self.kit.look_back().await;
+        let mut loud = self.kit.look_back().await;
+        loud.retain(|line| !line.contains("has a new cause"));
         let (fails, others): (Vec<_>, Vec<_>) =
             loud.into_iter().partition(|line| line.contains(FAILS));
         assert_eq!(fails.len(), outages, "{fails:?}");

@@ -54,8 +54,8 @@ async fn a_database_gone_for_longer_than_a_lease_is_a_pause() {
         assert_eq!(failing.stored(), stored);
         failing.server.start_again();
     };
-    let reason = "no connection to Postgres came about";
-    failing.go_through(&[reason], begin, end).await;
+    let reasons = ["was lost", "was refused", "socket does not exist"];
+    failing.go_through(&reasons, begin, end).await;
     failing.finish(1, &[PAUSED]).await;
 }
 
@@ -89,19 +89,13 @@ async fn a_database_that_is_read_only_is_a_pause() {
         failing.run("SELECT pg_reload_conf()").await;
     };
     let end = async |failing: &mut Failing| {
-        // Those there are write all the same, since they say that they do.
         failing.run(END_CONNECTIONS).await;
         failing.until_writing_fails().await;
         let reset = "ALTER SYSTEM RESET default_transaction_read_only";
         failing.run(reset).await;
         failing.run("SELECT pg_reload_conf()").await;
     };
-    // On a connection that was there, or a new one.
-    let reasons = [
-        "takes no writes here (25006)",
-        "transaction_read_only must be off",
-    ];
-    failing.go_through(&reasons, begin, end).await;
+    failing.go_through(&["read-only"], begin, end).await;
     failing.finish(1, &[]).await;
 }
 
@@ -176,7 +170,7 @@ async fn a_commit_that_has_to_give_way_to_another_is_made_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_whose_disk_is_full_is_a_pause() {
-    const FULL: &str = "Postgres' disk is full (53100)";
+    const FULL: &str = "Postgres' disk is full";
     let Some((server, disk)) = Server::with_small_disk() else {
         // Who may mount nothing has Postgres say it.
         let mut failing = Failing::start(&[]).await;

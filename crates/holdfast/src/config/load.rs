@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use axum::http::HeaderName;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, FromArgMatches};
+use store::postgres::has_password;
 use toml::{Table, Value};
 
 use super::environment::{Environment, FILE_VARIABLE};
 use super::error::ConfigError;
 use super::settings::Config;
-use super::store::has_password;
 use super::{file, keys};
 use crate::telemetry;
 

@@ -1,6 +1,6 @@
 //! Where entries are kept: the table `[store]`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -47,29 +47,12 @@ pub struct StoreConfig {
     pub connections: u32,
 }
 
-/// Whether an address has a password in it, where it is one at all.
-pub(super) fn has_password(url: &str) -> bool {
-    let rest = url.split_once("://").map_or("", |(_, rest)| rest);
-    let login = rest.split(['/', '?']).next().unwrap_or_default();
-    let login = login.rsplit_once('@').map_or("", |(login, _)| login);
-    login.contains(':') || rest.contains("password=")
-}
-
 /// Why the settings name no database.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreConfigError {
     /// Two settings say where it is.
     #[error("`store.url` and `store.url-file` are both set: expected one of them")]
     Both,
-    /// The file can't be read.
-    #[error("the file that `store.url-file` names, {}, can't be read: {source}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// What the system said.
-        #[source]
-        source: std::io::Error,
-    },
     /// The address is none.
     #[error(transparent)]
     Url(#[from] OpenError),
@@ -82,49 +65,13 @@ impl Config {
     /// [`StoreConfigError`].
     pub fn postgres(&self) -> Result<Option<PostgresOptions>, StoreConfigError> {
         let (url, file) = (&self.store.url, self.store.url_file.as_str());
-        let url = match (url.is_empty(), file.is_empty()) {
+        let connections = self.store.connections;
+        let lease = Duration::from_secs(self.lease_seconds.into());
+        Ok(Some(match (url.is_empty(), file.is_empty()) {
             (true, true) => return Ok(None),
             (false, false) => return Err(StoreConfigError::Both),
-            (false, true) => url.reveal().to_owned(),
-            (true, false) => read(Path::new(file))?,
-        };
-        let lease = Duration::from_secs(self.lease_seconds.into());
-        Ok(Some(PostgresOptions::new(
-            url.trim(),
-            self.store.connections,
-            lease,
-        )?))
-    }
-}
-
-fn read(path: &Path) -> Result<String, StoreConfigError> {
-    std::fs::read_to_string(path).map_err(|source| StoreConfigError::File {
-        path: path.to_owned(),
-        source,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_password_is_seen_wherever_an_address_may_have_one() {
-        for url in [
-            "postgres://user:secret@host/db",
-            "postgres://:secret@host/db",
-            "postgres://user@host/db?password=secret",
-            "postgresql://user:se%40cret@host:5432",
-        ] {
-            assert!(has_password(url), "{url}");
-        }
-        for url in [
-            "",
-            "postgres://host:5432/db",
-            "postgres://user@host:5432/db",
-            "postgres://user@/db?host=/run/postgresql",
-        ] {
-            assert!(!has_password(url), "{url}");
-        }
+            (false, true) => PostgresOptions::new(url.reveal(), connections, lease)?,
+            (true, false) => PostgresOptions::from_file(Path::new(file), connections, lease)?,
+        }))
     }
 }

@@ -499,6 +499,12 @@ impl<A: Around> Store for StoreAround<A> {
             .await
     }
 
+    async fn probe(&self) -> Answer<()> {
+        self.around
+            .around(Step::commit("probe"), self.store.probe())
+            .await
+    }
+
     async fn close(&self) {
         self.store.close().await;
     }

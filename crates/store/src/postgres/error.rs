@@ -1,91 +1,195 @@
-//! What Postgres' errors are to a caller of the store.
+//! Translates Postgres, pooler, TLS and network errors into a cause and a remedy.
 //!
-//! Messages are ours and fixed, with the SQLSTATE: Postgres' own could carry a value
-//! or a login.
+//! The server's own message is matched but never repeated: it can quote a row or a login.
 
+use std::io::{self, ErrorKind};
+
+use rustls::{AlertDescription as Alert, CertificateError as Certificate};
 use sqlx::Error;
 
+use super::OpenError;
 use crate::StoreError;
 use crate::batch::HELD_ALREADY;
-use crate::failure::{corrupt, of_driver, unavailable};
+use crate::failure::of_driver;
 
-// SQLSTATEs (https://www.postgresql.org/docs/current/errcodes-appendix.html).
-const DATA_EXCEPTION: &str = "22";
-const CONSTRAINT_VIOLATION: &str = "23";
-const READ_ONLY: &str = "25006";
-const IDLE_IN_TRANSACTION: &str = "25P03";
-const WRONG_LOGIN: &str = "28";
-const NO_SUCH_DATABASE: &str = "3D";
-const TRANSACTION_ROLLBACK: &str = "40";
-const SYNTAX_OR_ACCESS_RULE: &str = "42";
-const NO_PERMISSION: &str = "42501";
-const DISK_FULL: &str = "53100";
-const TOO_MANY_CONNECTIONS: &str = "53300";
-const LOCK_NOT_AVAILABLE: &str = "55P03";
-const QUERY_CANCELED: &str = "57014";
-const OPERATOR_INTERVENTION: &str = "57";
-const DATA_CORRUPTED: &str = "XX001";
-const INDEX_CORRUPTED: &str = "XX002";
-
+pub(super) const READ_ONLY: &str = "Postgres is a standby or read-only; connect to the primary, or \
+    turn off `default_transaction_read_only`";
+pub(super) const TRANSACTION_POOLING: &str = "a connection pooler such as PgBouncer is in \
+    transaction or statement mode; use session mode (`pool_mode = session`) or connect directly";
+pub(super) const NO_ANSWER: &str = "Postgres did not answer in time; check the server's load, its synchronous standbys and the network";
+const BAD_LOGIN: &str = "Postgres refused the login; check the user name and password";
+const NO_DATABASE: &str = "the Postgres database does not exist; create it or correct its name";
 const VALUE_REFUSED: &str = "Postgres refused a value of it";
 
-/// What a failed statement means.
+#[derive(Clone, Copy)]
+enum Kind {
+    /// The server is down or out of resources. Waiting may help.
+    Transient,
+    /// The server's or the host's configuration must change.
+    Configuration,
+    /// Only this operation failed.
+    Operation,
+    /// The data or the schema is wrong.
+    Data,
+}
+use Kind::{Configuration, Data, Operation, Transient};
+
+/// SQLSTATE prefix, fragment of the server's message, kind and text. The first match applies.
+/// See <https://www.postgresql.org/docs/current/errcodes-appendix.html>.
+#[rustfmt::skip]
+const STATES: &[(&str, &str, Kind, &str)] = &[
+    // PgBouncer reports all of its own errors as 08P01.
+    ("08P01", "authentication failed", Configuration, BAD_LOGIN),
+    ("08P01", "no such user", Configuration, BAD_LOGIN),
+    ("08P01", "no such database", Configuration, "the pooler does not know the database; add it to the pooler or correct its name"),
+    ("08P01", "does not exist", Configuration, "the pooler's database or role does not exist in Postgres; create it or correct its name"),
+    ("08P01", "startup parameter", Configuration, "the pooler rejects `options` (or PGOPTIONS); remove it and use ALTER ROLE ... SET"),
+    ("08P01", "SSL required", Configuration, "the pooler requires TLS; set `sslmode` to require or stricter"),
+    ("08P01", "no more connections", Transient, "the pooler has too many connections; raise its `max_client_conn`"),
+    ("08P01", "query_wait_timeout", Transient, "the pooler has no free server connection; raise its pool size or lower `store.connections`"),
+    ("08", "", Transient, "a pooler or proxy cannot reach Postgres or dropped the connection; check its log and that Postgres is running"),
+    ("22", "", Data, "Postgres rejected a value"),
+    ("23", "", Data, "a row violates a constraint"),
+    ("25006", "", Transient, READ_ONLY),
+    ("25P03", "", Transient, "Postgres ended a stalled transaction; check the network and this process for CPU throttling"),
+    ("26000", "", Configuration, TRANSACTION_POOLING),
+    ("28", "pg_hba.conf", Configuration, "pg_hba.conf does not allow this connection; add a rule for this client, user and database, or check `sslmode`"),
+    ("28", "certificate", Configuration, "Postgres requires a valid client certificate for this user; check `sslcert` and `sslkey`"),
+    ("28000", "role", Configuration, "the Postgres role does not exist or may not log in; create it with LOGIN or correct the user name"),
+    ("28", "", Configuration, BAD_LOGIN),
+    ("3D", "", Configuration, NO_DATABASE),
+    ("3F", "", Configuration, "the Postgres role has no usable schema; create one, grant USAGE on it, or correct `search_path`"),
+    ("40", "", Operation, "a transaction deadlocked or conflicted with another; if this persists, look for other clients that write to holdfast's tables"),
+    ("42501", "", Configuration, "the Postgres role lacks a permission; grant it CONNECT on the database, USAGE and CREATE on the schema, and access to all its tables"),
+    ("42P01", "", Configuration, "a table is missing; check the database name and `search_path`, then run `holdfast migrate` or restore the database"),
+    ("42P05", "", Configuration, TRANSACTION_POOLING),
+    ("42P07", "", Configuration, "a table of the same name already exists; give holdfast its own database or schema"),
+    ("42", "", Data, "the schema does not match a statement"),
+    ("53100", "", Transient, "Postgres' disk is full; free space or grow the volume"),
+    ("53200", "", Transient, "Postgres is out of memory; give it more or lower `store.connections`"),
+    ("53300", "", Transient, "Postgres has too many connections; raise `max_connections` or the role's limit, or lower `store.connections`"),
+    ("53", "", Transient, "Postgres reached a resource limit; raise the limit named in its log"),
+    ("54", "", Operation, "a statement exceeds a size limit of Postgres; report this as a bug, with the server's log"),
+    ("55000", "accepting connections", Transient, "the database does not accept connections; turn its ALLOW_CONNECTIONS on"),
+    ("55P03", "", Operation, "waiting for a lock timed out; find the blocking session in pg_stat_activity"),
+    ("57014", "", Operation, "a statement timed out or was cancelled; check the server's load"),
+    ("57P03", "", Transient, "Postgres is starting up, recovering or shutting down; wait for it, or check its log"),
+    ("57", "", Transient, "Postgres shut down or terminated the connection; if this persists, check its log"),
+    ("58", "", Transient, "Postgres cannot read or write its files; check its disk and its log"),
+    ("XX001", "", Data, "a Postgres table is corrupt and must be restored from a backup"),
+    ("XX002", "", Data, "a Postgres index is corrupt and needs a REINDEX"),
+];
+
+/// Translates the failure of a statement.
 pub(super) fn failed(error: Error) -> StoreError {
-    match &error {
-        Error::Database(error) => of_state(error.code().as_deref().unwrap_or_default()),
-        Error::Io(_) => unavailable("no connection to Postgres came about, or it was lost"),
-        other => of_driver(other),
+    match diagnose(&error) {
+        Some((Transient | Configuration, text)) => StoreError::Unavailable(text),
+        Some((Operation, text)) => StoreError::Aborted(text),
+        Some((Data, text)) => StoreError::Corrupt(text),
+        None => of_driver(&error),
     }
 }
 
-/// What a statement that keeps versions was given to write and failed on: a version that is
-/// there, or a value that Postgres has no form for. `None` where it failed on anything else.
+/// Translates a failure to log in or to set up the session.
+pub(super) fn connect_failed(error: Error) -> OpenError {
+    let state = error.as_database_error().and_then(|error| error.code());
+    if let Some(state @ ("22023" | "42601" | "42704" | "55P02")) = state.as_deref() {
+        return OpenError::Rejected(format!(
+            "Postgres rejected a session setting; check `options`, PGOPTIONS, PGTZ, PGDATESTYLE \
+             and PGGEQO (SQLSTATE {state})"
+        ));
+    }
+    match diagnose(&error) {
+        Some((Transient | Operation, text)) => OpenError::NotReady(text),
+        Some((Configuration | Data, text)) => OpenError::Rejected(text),
+        None => of_driver(&error).into(),
+    }
+}
+
+/// Why Postgres rejected the rows of a batch, or `None` if the rows were not at fault.
 pub(super) fn of_the_data(error: &Error) -> Option<&'static str> {
-    let Error::Database(error) = error else {
-        return None;
-    };
-    let state = error.code().unwrap_or_default();
-    match state.get(..2)? {
-        CONSTRAINT_VIOLATION if error.is_unique_violation() => Some(HELD_ALREADY),
-        DATA_EXCEPTION | CONSTRAINT_VIOLATION => Some(VALUE_REFUSED),
+    let error = error.as_database_error()?;
+    match error.code()?.get(..2)? {
+        _ if error.is_unique_violation() => Some(HELD_ALREADY),
+        // Data exception, constraint violation, size limit.
+        "22" | "23" | "54" => Some(VALUE_REFUSED),
         _ => None,
     }
 }
 
-fn of_state(state: &str) -> StoreError {
-    let class = state.get(..2).unwrap_or_default();
-    match (state, class) {
-        (READ_ONLY, _) => unavailable("Postgres takes no writes here (25006)"),
-        (IDLE_IN_TRANSACTION, _) => {
-            unavailable("a transaction stood still for too long and was ended (25P03)")
+fn diagnose(error: &Error) -> Option<(Kind, String)> {
+    let text = match error {
+        Error::Database(error) => {
+            return Some(diagnose_state(
+                &error.code().unwrap_or_default(),
+                error.message(),
+            ));
         }
-        (DISK_FULL, _) => unavailable("Postgres' disk is full (53100)"),
-        (TOO_MANY_CONNECTIONS, _) => unavailable("Postgres has too many connections (53300)"),
-        (LOCK_NOT_AVAILABLE, _) => unavailable("a lock did not come free in time (55P03)"),
-        (QUERY_CANCELED, _) => unavailable("a statement took too long and was ended (57014)"),
-        (NO_PERMISSION, _) => unavailable("Postgres gives the login no permission (42501)"),
-        (DATA_CORRUPTED | INDEX_CORRUPTED, _) => {
-            StoreError::Corrupt(format!("Postgres finds its files damaged ({state})"))
+        Error::Io(error) => {
+            return Some(
+                match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+                    Some(error) => (Configuration, describe_tls(error)),
+                    None => (Transient, describe_io(error)),
+                },
+            );
         }
-        (_, DATA_EXCEPTION | CONSTRAINT_VIOLATION) => StoreError::Corrupt(format!(
-            "a value or a constraint of the schema does not hold ({state})"
-        )),
-        (_, SYNTAX_OR_ACCESS_RULE) => {
-            StoreError::Corrupt(format!("Postgres refused a statement ({state})"))
+        Error::Protocol(message) if message.contains("authentication") => {
+            "Postgres asks for an unsupported authentication method; allow scram-sha-256 or cert in pg_hba.conf"
         }
-        (_, TRANSACTION_ROLLBACK) => StoreError::Unavailable(format!(
-            "a transaction had to give way to another ({state})"
-        )),
-        (_, OPERATOR_INTERVENTION) => {
-            StoreError::Unavailable(format!("Postgres is stopping or starting ({state})"))
+        Error::Protocol(_) => {
+            "the server does not speak the Postgres protocol; check the host and port"
         }
-        (_, WRONG_LOGIN) => {
-            StoreError::Unavailable(format!("Postgres refused the login ({state})"))
+        Error::Configuration(_) => {
+            "the user name or password contains a character that SCRAM forbids, such as a line break; remove it"
         }
-        (_, NO_SUCH_DATABASE) => unavailable("Postgres has no database of that name (3D000)"),
-        ("", _) => corrupt("Postgres refused a statement and said no SQLSTATE"),
-        _ => StoreError::Unavailable(format!("Postgres answered with SQLSTATE {state}")),
-    }
+        _ => return None,
+    };
+    Some((Configuration, text.to_owned()))
+}
+
+fn diagnose_state(state: &str, message: &str) -> (Kind, String) {
+    const OTHER: &str =
+        "Postgres or its proxy reported an unexpected error; its log has the details";
+    let (kind, text) = STATES
+        .iter()
+        .find(|(prefix, fragment, ..)| state.starts_with(prefix) && message.contains(fragment))
+        .map_or((Operation, OTHER), |&(_, _, kind, text)| (kind, text));
+    (kind, format!("{text} (SQLSTATE {state})"))
+}
+
+#[rustfmt::skip]
+fn describe_io(error: &io::Error) -> String {
+    use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    let text = match error.kind() {
+        ErrorKind::ConnectionRefused => "the connection to Postgres was refused; check that it is running and listens on that host and port",
+        ErrorKind::NotFound => "the Postgres socket does not exist; check that the server is running, and `host` and `port`",
+        ErrorKind::PermissionDenied => "the system denied the connection to Postgres; check the socket's permissions or the firewall",
+        ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable | ErrorKind::AddrNotAvailable => "there is no route to Postgres; check the network, and IPv6 support if the host needs it",
+        ErrorKind::TimedOut => NO_ANSWER,
+        BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof => "the connection to Postgres was lost; check the logs of the server and of any proxy",
+        _ => return format!("the connection to Postgres failed: {error}; check the network and this process's limits"),
+    };
+    text.to_owned()
+}
+
+#[rustfmt::skip]
+fn describe_tls(error: &rustls::Error) -> String {
+    let text = match error {
+        rustls::Error::InvalidCertificate(error) => match error {
+            Certificate::UnknownIssuer | Certificate::BadSignature => "the Postgres certificate is not signed by a trusted authority; set `sslrootcert` to the CA that issued it",
+            Certificate::NotValidForName | Certificate::NotValidForNameContext { .. } => "the Postgres certificate is for another host name; connect by a name in its subjectAltName (the common name is not used), or reissue it",
+            Certificate::Expired | Certificate::ExpiredContext { .. } => "the Postgres certificate has expired; renew it, or check this machine's clock",
+            Certificate::NotValidYet | Certificate::NotValidYetContext { .. } => "the Postgres certificate is not valid yet; check this machine's clock",
+            _ => return format!("the Postgres certificate cannot be verified ({error}); reissue it as an X.509 v3 server certificate with a subjectAltName"),
+        },
+        rustls::Error::AlertReceived(Alert::CertificateExpired) => "the client certificate has expired; renew `sslcert`",
+        rustls::Error::AlertReceived(
+            Alert::UnknownCA | Alert::BadCertificate | Alert::CertificateRequired | Alert::CertificateRevoked
+            | Alert::CertificateUnknown | Alert::UnsupportedCertificate | Alert::DecryptError,
+        ) => "Postgres rejected the client certificate; set `sslcert` to one issued by the server's `ssl_ca_file`",
+        _ => return format!("TLS with Postgres failed ({error}); check the server's TLS versions and ciphers"),
+    };
+    text.to_owned()
 }
 
 #[cfg(test)]
@@ -93,20 +197,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_pass_is_worth_trying_again_and_what_does_not_fit_is_not() {
-        for state in [
-            "08006", "25006", "25P03", "28P01", "3D000", "40001", "40P01", "42501", "53100",
-            "53200", "53300", "55P03", "57014", "57P01", "57P02", "57P03", "58030", "XX000",
-        ] {
-            let error = of_state(state);
-            assert!(matches!(error, StoreError::Unavailable(_)), "{error}");
-            assert!(error.to_string().contains(state), "{error}");
-        }
-        for state in [
-            "22021", "23505", "23514", "42P01", "42703", "XX001", "XX002", "",
-        ] {
-            let error = of_state(state);
-            assert!(matches!(error, StoreError::Corrupt(_)), "{error}");
+    fn no_rule_is_shadowed_and_none_repeats_the_servers_message() {
+        for (prefix, fragment, _, expected) in STATES {
+            let state = format!("{prefix:0<5}");
+            let (_, text) = diagnose_state(&state, &format!("{fragment} secret"));
+            assert_eq!(text, format!("{expected} (SQLSTATE {state})"));
         }
     }
 }

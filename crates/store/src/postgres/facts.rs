@@ -2,6 +2,7 @@
 
 use super::error::failed;
 use super::pool::Pool;
+use super::transaction::Transaction;
 use crate::StoreError;
 use crate::subscriptions::{FREE, TERMS, charges_since};
 
@@ -60,3 +61,15 @@ const NOTE_TERMS: &str = "INSERT INTO host_facts (name, value)
         ELSE host_facts.value
     END
     RETURNING value";
+
+/// Takes the table locks of a commit, then writes a row that needs new pages. A lease renewal
+/// reuses its page, so it succeeds even on a full disk.
+pub(super) async fn probe(pool: &Pool) -> Result<(), StoreError> {
+    const PROBE: &str = "LOCK spaces, collections, runs, versions, records IN ROW EXCLUSIVE MODE;
+        SELECT FROM spaces, collections, runs, versions, records WHERE false;
+        INSERT INTO host_facts (name, value)
+            SELECT 'probe ' || pg_backend_pid(), string_agg(gen_random_uuid()::text, '')
+            FROM generate_series(1, 128 * 1024 / 36);
+        DELETE FROM host_facts WHERE name = 'probe ' || pg_backend_pid()";
+    Transaction::begin(pool, PROBE).await?.commit().await
+}

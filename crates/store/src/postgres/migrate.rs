@@ -1,8 +1,9 @@
 //! The schema: bringing it up to date, and telling whether it is this program's.
 
 use sqlx::migrate::{MigrateError, Migrator};
-use sqlx::{ConnectOptions, Connection, PgConnection};
+use sqlx::{Connection, PgConnection};
 
+use super::connect::Session;
 use super::error::failed;
 use super::{OpenError, PostgresOptions};
 use crate::StoreError;
@@ -50,7 +51,11 @@ pub async fn migrate(
     shards: Option<u32>,
 ) -> Result<Migrated, OpenError> {
     // Its own connection, without the timeouts: a migration takes as long as it takes.
-    let mut connection = options.connect.connect().await.map_err(failed)?;
+    let session = Session {
+        settings: Vec::new(),
+        ..options.session()
+    };
+    let mut connection = options.connector.connect(session).await?;
     let from = found(&mut connection).await?;
     if from > known() {
         return Err(unknown(from).into());
@@ -142,7 +147,7 @@ fn migrating(error: MigrateError) -> StoreError {
     match error {
         MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => failed(error),
         MigrateError::VersionMismatch(version) => StoreError::Corrupt(format!(
-            "migration {version} is not the one that was applied"
+            "migration {version} was applied by an incompatible build (use that build, or restore into an empty database)"
         )),
         MigrateError::Dirty(version) => {
             StoreError::Corrupt(format!("migration {version} was applied in part"))
@@ -150,6 +155,6 @@ fn migrating(error: MigrateError) -> StoreError {
         MigrateError::VersionMissing(_) => {
             corrupt("the migrations applied are not those of this program")
         }
-        _ => unavailable("the migrations could not be run"),
+        other => unavailable(&format!("the migrations could not be run: {other}")),
     }
 }

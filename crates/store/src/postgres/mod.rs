@@ -10,6 +10,7 @@ mod behind;
 mod collection_name;
 mod commit;
 mod compacting;
+mod connect;
 mod deleting;
 mod error;
 mod facts;
@@ -57,6 +58,7 @@ use crate::{
     StoreWriter, TakeLease, Tally, UnlistedSpace,
 };
 
+pub use connect::has_password;
 pub use migrate::{DEFAULT_SHARDS, Migrated, migrate};
 pub use open::OpenError;
 pub use options::PostgresOptions;
@@ -81,7 +83,8 @@ impl PostgresStore {
         step: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
         let answer = timeout(self.longest_step, step).await;
-        answer.unwrap_or_else(|_| Err(unavailable("Postgres did not answer in time")))
+        let answer = answer.unwrap_or_else(|_| Err(unavailable(error::NO_ANSWER)));
+        answer.inspect_err(|error| self.pool.evict_if_demoted(error))
     }
 }
 
@@ -575,6 +578,10 @@ impl Store for PostgresStore {
     async fn keep_host_fact(&self, name: &str, value: &str) -> Result<String, StoreError> {
         self.within(facts::keep_host_fact(&self.pool, name, value))
             .await
+    }
+
+    async fn probe(&self) -> Result<(), StoreError> {
+        self.within(facts::probe(&self.pool)).await
     }
 
     async fn close(&self) {

@@ -1,28 +1,48 @@
 //! Opening a deployment's database: the connections, their settings, the schema.
 
 use sqlx::postgres::PgRow;
-use sqlx::{ConnectOptions, Connection, PgConnection, Row};
+use sqlx::{Connection, Executor, PgConnection, Row};
 
 use tokio::time::timeout;
 
-use super::error::failed;
+use super::error::{NO_ANSWER, connect_failed, failed};
 use super::migrate::{check_schema, read_shards};
 use super::pool::Pool;
 use super::{PostgresOptions, PostgresStore};
 use crate::StoreError;
-use crate::failure::unavailable;
 
 /// Why a deployment's Postgres could not be used.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The address is none.
+    /// The connection string is malformed.
     #[error(
-        "the store's address is not one of Postgres: expected \
-         postgres://user:password@host:port/database"
+        "the store URL is malformed: expected postgres://user:password@host:port/database?name=value \
+         with special characters percent-encoded, or libpq's keyword=value pairs"
     )]
     Url,
+    /// The file with the connection string cannot be read.
+    #[error(
+        "the file that `store.url-file` names cannot be read: {0}; check its path and permissions"
+    )]
+    UrlFile(std::io::Error),
+    /// A connection parameter is unknown, unsupported or invalid.
+    #[error("Postgres connection parameter `{name}` {problem}")]
+    Parameter {
+        /// The parameter or environment variable.
+        name: String,
+        /// The cause and the remedy, without the value.
+        problem: String,
+    },
+    /// The server is unreachable, starting, full or read-only.
+    #[error("{0}")]
+    NotReady(String),
+    /// The server was reached, but TLS, the login or the session setup failed.
+    #[error("{0}")]
+    Rejected(String),
     /// Postgres runs with less than what is acknowledged rests on.
-    #[error("Postgres' {setting} must be {wanted} for the host's login, and is {found}")]
+    #[error(
+        "Postgres' {setting} must be {wanted} for the host's login, and is {found}; change it in the settings of the server, database or role"
+    )]
     Setting {
         /// The parameter.
         setting: &'static str,
@@ -44,6 +64,13 @@ pub enum OpenError {
     Store(#[from] StoreError),
 }
 
+impl OpenError {
+    /// Whether a retry may succeed without a change of configuration.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, OpenError::NotReady(_))
+    }
+}
+
 impl PostgresStore {
     /// Opens the store on a database that has been through this program's migrations.
     ///
@@ -51,8 +78,8 @@ impl PostgresStore {
     /// [`OpenError`]; [`StoreError::UnknownSchema`] within it where the schema is older
     /// or newer than this program's.
     pub async fn open(options: &PostgresOptions) -> Result<PostgresStore, OpenError> {
+        let mut first = options.connector.connect(options.session()).await?;
         let looking = async {
-            let mut first = options.for_entries().connect().await.map_err(failed)?;
             check_settings(&mut first).await?;
             check_schema(&mut first).await?;
             let shards = read_shards(&mut first).await?;
@@ -60,7 +87,7 @@ impl PostgresStore {
             Ok::<u32, OpenError>(shards)
         };
         let looked = timeout(options.longest_step(), looking).await;
-        let shards = looked.map_err(|_| unavailable("Postgres did not answer in time"))??;
+        let shards = looked.map_err(|_| OpenError::NotReady(NO_ANSWER.to_owned()))??;
         Ok(PostgresStore {
             pool: Pool::new(options),
             longest_step: options.longest_step(),
@@ -72,14 +99,11 @@ impl PostgresStore {
 /// Reads back the settings that an acknowledged commit rests on, in one round trip. A
 /// login or a database may have settings of its own, so each connection is asked.
 pub(super) async fn check_settings(connection: &mut PgConnection) -> Result<(), OpenError> {
-    let row = sqlx::query(
-        "SELECT current_setting('synchronous_commit'), current_setting('fsync'),
-                current_setting('transaction_read_only'),
-                current_setting('idle_in_transaction_session_timeout')",
-    )
-    .fetch_one(connection)
-    .await
-    .map_err(failed)?;
+    let sql = "SELECT current_setting('synchronous_commit'), current_setting('fsync')";
+    let row = connection
+        .fetch_one(sqlx::raw_sql(sql))
+        .await
+        .map_err(connect_failed)?;
     check(
         &row,
         0,
@@ -87,18 +111,7 @@ pub(super) async fn check_settings(connection: &mut PgConnection) -> Result<(), 
         "on or remote_apply",
         &["on", "remote_apply"],
     )?;
-    check(&row, 1, "fsync", "on", &["on"])?;
-    check(&row, 2, "transaction_read_only", "off", &["off"])?;
-    // Set by us when connecting. What stands between may have dropped it.
-    let standstill: String = row.try_get(3).map_err(failed)?;
-    if standstill == "0" {
-        return Err(OpenError::Setting {
-            setting: "idle_in_transaction_session_timeout",
-            wanted: "as the host sets it at the start of a connection",
-            found: standstill,
-        });
-    }
-    Ok(())
+    check(&row, 1, "fsync", "on", &["on"])
 }
 
 fn check(

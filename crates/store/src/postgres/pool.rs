@@ -6,16 +6,16 @@
 //! and where Postgres says why it lets nobody in, that one says only that time ran out.
 
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions, Connection, PgConnection};
+use backon::{ExponentialBuilder, Retryable};
+use sqlx::{Connection, PgConnection};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
-use super::error::failed;
+use super::connect::{Connector, Session};
+use super::error::READ_ONLY;
 use super::open::check_settings;
 use super::recovery::check_counters;
 use super::{OpenError, PostgresOptions};
@@ -26,8 +26,7 @@ use crate::{RollbackDetector, StoreError};
 const WAIT_FOR_CONNECTION: Duration = Duration::from_secs(5);
 /// A connection that nobody used for this long is tried before it is used,
 const MAY_BE_STALE: Duration = Duration::from_secs(1);
-/// and given up if it doesn't answer within this. So long is also a server tried that let
-/// nobody in the last time.
+/// and given up if it doesn't answer within this.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 /// One that nobody used for this long is closed when another is done with,
 const LONGEST_IDLE: Duration = Duration::from_secs(600);
@@ -35,14 +34,17 @@ const LONGEST_IDLE: Duration = Duration::from_secs(600);
 const LONGEST_LIFE: Duration = Duration::from_secs(1_800);
 /// Before a server that lets nobody in is asked again; then twice as long each time.
 const FIRST_RETRY: Duration = Duration::from_millis(10);
+const EXHAUSTED: &str =
+    "all connections to Postgres are busy; check the server's load, then raise `store.connections`";
 
 /// See the module's documentation.
 pub(super) struct Pool {
-    connect: PgConnectOptions,
-    /// For how long a server that lets nobody in is asked again,
-    patience: Duration,
-    /// unless it was in vain the last time: who asks for much then waits once.
-    is_away: AtomicBool,
+    connector: Connector,
+    session: Session,
+    /// How long the first failure to connect is retried.
+    retry_for: Duration,
+    /// Set while connecting fails: the cause, and the earliest time for another attempt.
+    last_failure: parking_lot::Mutex<Option<(String, Instant)>>,
     /// A permit for each connection that may be in use.
     places: Semaphore,
     connections: u32,
@@ -61,10 +63,15 @@ impl Pool {
     /// No connection yet.
     pub(super) fn new(options: &PostgresOptions) -> Pool {
         Pool {
-            connect: options.for_entries(),
+            connector: options.connector.clone(),
+            // The pooler was checked when the store was opened.
+            session: Session {
+                check_pooler: false,
+                ..options.session()
+            },
             // A lease is asked for for a third of its time: why it wasn't given is known by then.
-            patience: (options.lease / 5).clamp(ANSWERS_WITHIN, WAIT_FOR_CONNECTION),
-            is_away: AtomicBool::new(false),
+            retry_for: (options.lease / 5).clamp(ANSWERS_WITHIN, WAIT_FOR_CONNECTION),
+            last_failure: parking_lot::Mutex::default(),
             places: Semaphore::new(options.connections as usize),
             connections: options.connections,
             idle: Mutex::new(Vec::new()),
@@ -79,7 +86,7 @@ impl Pool {
     /// A connection that answers, or answered a moment ago.
     pub(super) async fn get(&self) -> Result<PoolConnection<'_>, StoreError> {
         let place = timeout(WAIT_FOR_CONNECTION, self.places.acquire()).await;
-        let place = place.map_err(|_| unavailable("no connection came free in time"))?;
+        let place = place.map_err(|_| unavailable(EXHAUSTED))?;
         let place = place.map_err(|_| unavailable("the store is closed"))?;
         self.detector.ensure(true)?;
         let (connection, made) = match self.idle_one().await {
@@ -112,54 +119,46 @@ impl Pool {
         Some((last.connection, last.made))
     }
 
-    /// A new connection.
+    /// Opens a connection. Retries briefly to hide a quick restart, but not once the server is
+    /// known to be down.
     async fn connect(&self) -> Result<PgConnection, StoreError> {
-        let made = if self.is_away.load(Ordering::Relaxed) {
-            let deadline = Instant::now() + ANSWERS_WITHIN;
-            self.connect_once(deadline)
-                .await
-                .map_err(|(error, _)| error)
+        let started = Instant::now();
+        let retry_for = match &*self.last_failure.lock() {
+            Some((cause, retry_at)) if started < *retry_at => return Err(unavailable(cause)),
+            Some(_) => Duration::ZERO,
+            None => self.retry_for,
+        };
+        let backoff = ExponentialBuilder::new()
+            .with_min_delay(FIRST_RETRY)
+            .with_max_delay(self.retry_for / 10)
+            .without_max_times()
+            .with_jitter();
+        let result = (|| Box::pin(self.connect_once()))
+            .retry(backoff)
+            .when(|error| error.is_transient() && started.elapsed() < retry_for)
+            .await
+            .map_err(|error| error.to_string());
+        // After a slow failure, fail fast for a moment: a series of operations then waits once.
+        let is_slow = started.elapsed() > retry_for + ANSWERS_WITHIN;
+        let retry_at = if is_slow {
+            Instant::now() + ANSWERS_WITHIN
         } else {
-            self.connect_patiently().await
+            started
         };
-        self.is_away.store(made.is_err(), Ordering::Relaxed);
-        made
+        *self.last_failure.lock() = result.as_ref().err().map(|cause| (cause.clone(), retry_at));
+        result.map_err(StoreError::Unavailable)
     }
 
-    /// Asks a server that is stopping, starting or full again for a moment, so that who only
-    /// waits for it to start again notices nothing.
-    async fn connect_patiently(&self) -> Result<PgConnection, StoreError> {
-        let deadline = Instant::now() + self.patience;
-        let mut wait = FIRST_RETRY;
-        loop {
-            let (error, may_pass) = match self.connect_once(deadline).await {
-                Ok(connection) => return Ok(connection),
-                Err(error) => error,
-            };
-            if !may_pass || Instant::now() + wait >= deadline {
-                return Err(error);
-            }
-            sleep(wait).await;
-            wait *= 2;
-        }
+    async fn connect_once(&self) -> Result<PgConnection, OpenError> {
+        let mut connection = self.connector.connect(self.session.clone()).await?;
+        check_settings(&mut connection).await?;
+        Ok(connection)
     }
 
-    /// An error comes with whether it may pass in a moment.
-    async fn connect_once(&self, deadline: Instant) -> Result<PgConnection, (StoreError, bool)> {
-        let making = async {
-            let mut connection = self.connect.connect().await.map_err(failed)?;
-            check_settings(&mut connection).await?;
-            Ok(connection)
-        };
-        match timeout_at(deadline, making).await {
-            Ok(Ok(connection)) => Ok(connection),
-            Ok(Err(OpenError::Store(error))) => {
-                let may_pass = matches!(error, StoreError::Unavailable(_));
-                Err((error, may_pass))
-            }
-            // Somebody changed the settings.
-            Ok(Err(error)) => Err((StoreError::Unavailable(error.to_string()), false)),
-            Err(_) => Err((unavailable("Postgres did not answer in time"), false)),
+    /// Closes the idle connections if `error` shows that their server has become read-only.
+    pub(super) fn evict_if_demoted(&self, error: &StoreError) {
+        if matches!(error, StoreError::Unavailable(cause) if cause.starts_with(READ_ONLY)) {
+            self.idle().clear();
         }
     }
 

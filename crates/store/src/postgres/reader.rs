@@ -5,10 +5,10 @@ use engine::rows::StoredVersion;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use minca_record::content_id::ContentId;
-use sqlx::{ConnectOptions, PgConnection, Row};
+use sqlx::{PgConnection, Row};
 use tokio::time::timeout;
 
-use super::error::failed;
+use super::error::{NO_ANSWER, failed};
 use super::migrate::check_schema;
 use super::read::stored_version;
 use super::spaces::carried_space;
@@ -27,15 +27,14 @@ impl PostgresReader {
     /// # Errors
     /// [`OpenError`].
     pub async fn open(options: &PostgresOptions) -> Result<PostgresReader, OpenError> {
-        let connecting = async {
-            // A statement that gives all of a space lasts as long as whoever takes it.
-            let connect = options.for_entries().options([("statement_timeout", "0")]);
-            let mut connection = connect.connect().await.map_err(failed)?;
-            check_schema(&mut connection).await?;
-            Ok(PostgresReader { connection })
-        };
-        let connected = timeout(options.longest_step(), connecting).await;
-        connected.map_err(|_| unavailable("Postgres did not answer in time"))?
+        let mut session = options.session();
+        session.writable = false;
+        // A statement that streams a whole space runs as long as its consumer.
+        session.settings.push(("statement_timeout", "0".to_owned()));
+        let mut connection = options.connector.connect(session).await?;
+        let checked = timeout(options.longest_step(), check_schema(&mut connection)).await;
+        checked.map_err(|_| unavailable(NO_ANSWER))??;
+        Ok(PostgresReader { connection })
     }
 }
 

@@ -32,7 +32,8 @@ impl Transaction<'_> {
             connection,
             detector: pool.detector(),
         };
-        let sql = format!("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; {then}");
+        // No READ WRITE: it would override the setting that fences a demoted primary.
+        let sql = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {then}");
         transaction.run(AssertSqlSafe(sql)).await?;
         Ok(transaction)
     }

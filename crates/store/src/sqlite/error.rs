@@ -5,43 +5,47 @@
 use sqlx::Error;
 
 use crate::StoreError;
-use crate::failure::{corrupt, of_driver};
+use crate::failure::of_driver;
 
-// Primary result codes (https://sqlite.org/rescode.html).
-const ERROR: i32 = 1;
-const CORRUPT: i32 = 11;
-const CONSTRAINT: i32 = 19;
-const MISMATCH: i32 = 20;
-const NOT_A_DATABASE: i32 = 26;
-
-/// What a failed statement means.
+/// Translates the failure of a statement.
 pub(super) fn failed(error: Error) -> StoreError {
-    match &error {
-        Error::Database(error) => of_code(primary_code(error.as_ref())),
-        other => of_driver(other),
-    }
+    extended_code(&error).map_or_else(|| of_driver(&error), of_code)
 }
 
 /// Whether a statement failed on one of the schema's constraints.
 pub(super) fn is_constraint(error: &Error) -> bool {
-    matches!(error, Error::Database(error) if primary_code(error.as_ref()) == CONSTRAINT)
+    extended_code(error).is_some_and(|code| code & 0xff == 19)
 }
 
+fn extended_code(error: &Error) -> Option<i32> {
+    error.as_database_error()?.code()?.parse().ok()
+}
+
+/// The low byte is the primary code, and the next refines it: <https://sqlite.org/rescode.html>.
+#[rustfmt::skip]
 fn of_code(code: i32) -> StoreError {
-    match code {
-        ERROR => corrupt("SQLite refused a statement (code 1)"),
-        CORRUPT => corrupt("SQLite finds its file damaged (code 11)"),
-        CONSTRAINT => corrupt("a constraint of the schema does not hold (code 19)"),
-        MISMATCH => corrupt("SQLite finds a value of another type (code 20)"),
-        NOT_A_DATABASE => corrupt("the file is no SQLite database (code 26)"),
-        code => StoreError::Unavailable(format!("SQLite answered with code {code}")),
-    }
-}
-
-/// The primary code within an extended one: its lowest byte.
-fn primary_code(error: &(dyn sqlx::error::DatabaseError + 'static)) -> i32 {
-    let extended: Option<i32> = error.code().and_then(|code| code.parse().ok());
-    extended.map_or(ERROR, |code| code & 0xff)
+    use StoreError::{Aborted, Corrupt, Unavailable};
+    let (kind, text): (fn(String) -> StoreError, _) = match (code & 0xff, code >> 8) {
+        (1, _) => (Corrupt, "the schema does not match a statement"),
+        (3 | 14, _) => (Unavailable, "SQLite cannot open its files; check that the data folder and its files are writable by this user, and the limits on open files and inodes"),
+        (5 | 6, _) => (Unavailable, "the SQLite file is locked; stop the other program that is using it"),
+        (7, _) | (10, 12) => (Unavailable, "SQLite is out of memory; raise the memory limit"),
+        (8, 4) => (Unavailable, "the SQLite file was moved or deleted while open; put it back and restart the host"),
+        (8, _) => (Unavailable, "the SQLite file is read-only; mount the volume read-write and make the data folder and its files writable by this user"),
+        (10, 1 | 2) => (Unavailable, "reading the SQLite file failed; check the disk and the kernel log"),
+        (10, 3..=6 | 19) => (Unavailable, "writing the SQLite file failed; check free space, disk quotas, the file size limit and the kernel log"),
+        (10, 8 | 9 | 14 | 15 | 18 | 20 | 21) | (15, _) => (Unavailable, "SQLite cannot lock or map its files; put the data folder on a local file system"),
+        (10, 25) => (Unavailable, "SQLite has no writable temporary directory; set TMPDIR to one"),
+        (10, _) => (Unavailable, "SQLite got an I/O error; check the data folder's volume and the kernel log"),
+        (11, _) => (Corrupt, "the SQLite file is corrupt (move it aside and run `holdfast restore`)"),
+        (13, _) => (Unavailable, "the data folder's disk is full; free space or grow the volume"),
+        (18, _) => (Aborted, "a value exceeds SQLite's size limit; report this as a bug"),
+        (19, _) => (Corrupt, "a row violates a constraint"),
+        (20, _) => (Corrupt, "a value has the wrong type"),
+        (26, _) => (Corrupt, "the file is not a SQLite database (move it aside and run `holdfast restore`)"),
+        _ => (Aborted, "SQLite reported an unexpected error; report this as a bug"),
+    };
+    kind(format!("{text} (SQLite code {code})"))
 }
 
 #[cfg(test)]
@@ -78,8 +82,21 @@ mod tests {
         let writing = one.begin_with("BEGIN IMMEDIATE").await.unwrap();
         let busy = fails(&mut other, "INSERT INTO facts VALUES ('secret')").await;
         assert!(matches!(busy, StoreError::Unavailable(_)), "{busy}");
-        drop(writing);
-        for error in [broken, unknown, busy] {
+        writing.rollback().await.unwrap();
+        let fill = "PRAGMA max_page_count = 4; INSERT INTO facts VALUES (hex(zeroblob(99999)))";
+        let full = fails(&mut one, fill).await;
+        let read_only = fails(&mut one, "PRAGMA query_only = 1; DELETE FROM facts").await;
+        let missing = options.filename(folder.path().join("secret/missing"));
+        let missing = failed(missing.connect().await.unwrap_err());
+        for (error, cause) in [
+            (broken, "violates a constraint"),
+            (unknown, "schema does not match"),
+            (busy, "is locked; stop"),
+            (full, "disk is full; free"),
+            (read_only, "read-only; mount"),
+            (missing, "cannot open its files; check"),
+        ] {
+            assert!(error.to_string().contains(cause), "{error}");
             assert!(!error.to_string().contains("secret"), "{error}");
         }
     }

@@ -60,3 +60,16 @@ const NOTE_TERMS: &str = "INSERT INTO host_facts (name, value)
         ELSE host_facts.value
     END
     RETURNING value";
+
+/// Commits the row before deleting it, so that its pages must reach the disk. A row left by a
+/// crash is replaced by the next probe.
+pub(super) async fn probe(writer: &SqlitePool) -> Result<(), StoreError> {
+    for sql in [
+        "SELECT 1 FROM versions LIMIT 1",
+        "REPLACE INTO host_facts (name, value) VALUES ('probe', hex(randomblob(64 * 1024)))",
+        "DELETE FROM host_facts WHERE name = 'probe'",
+    ] {
+        sqlx::query(sql).execute(writer).await.map_err(failed)?;
+    }
+    Ok(())
+}

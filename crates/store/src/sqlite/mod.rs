@@ -489,6 +489,10 @@ impl Store for SqliteStore {
         facts::keep_host_fact(&self.writer, name, value).await
     }
 
+    async fn probe(&self) -> Result<(), StoreError> {
+        facts::probe(&self.writer).await
+    }
+
     async fn close(&self) {
         // Readers first: the last connection to go folds the log into the file.
         self.readers.close().await;

@@ -237,7 +237,7 @@ fn migrating(error: MigrateError) -> StoreError {
     match error {
         MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => failed(error),
         MigrateError::VersionMismatch(version) => StoreError::Corrupt(format!(
-            "migration {version} is not the one that was applied"
+            "migration {version} was applied by an incompatible build (use that build, or restore into an empty database)"
         )),
         MigrateError::Dirty(version) => {
             StoreError::Corrupt(format!("migration {version} was applied in part"))

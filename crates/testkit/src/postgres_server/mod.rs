@@ -2,12 +2,13 @@
 //! gone when the test is, however it ends.
 
 mod backup;
+mod pgbouncer;
 pub mod proxy;
 mod small_disk;
+mod tls;
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -15,6 +16,9 @@ use std::time::{Duration, Instant};
 
 use small_disk::SmallDisk;
 use tempfile::TempDir;
+
+pub use pgbouncer::PgBouncer;
+pub use tls::free_port;
 
 /// Names the folder of other programs than those found.
 const PROGRAMS: &str = "HOLDFAST_TEST_POSTGRES";
@@ -53,8 +57,7 @@ impl Server {
     /// As [`Server::start`], with a log written ahead as large, and in files as large, as
     /// Postgres has it where nobody asks for less, and reached over TCP: for measuring.
     pub fn as_installed() -> Server {
-        let port = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
-        let port = port.unwrap().port();
+        let port = free_port();
         let mut server = Server::prepare(&[
             "max_wal_size=1GB",
             "min_wal_size=80MB",

@@ -150,10 +150,7 @@ async fn a_full_pool_is_unavailable_and_passes() {
     });
     meddler.wait_for_a_held_commit().await;
     let answer = store.host_fact("any").await.unwrap_err();
-    assert_eq!(
-        answer.to_string(),
-        "the database is unavailable: no connection came free in time"
-    );
+    assert!(answer.to_string().contains("are busy"), "{answer}");
     meddler.let_commits_go().await;
     committing.await.unwrap().unwrap().pop().unwrap().unwrap();
     assert_eq!(store.host_fact("any").await.unwrap(), None);
@@ -222,9 +219,10 @@ async fn a_server_with_no_connection_left_is_unavailable() {
     let one = PgConnection::connect(&url).await.unwrap();
     let other = PgConnection::connect(&url).await.unwrap();
     let refused = store::PostgresStore::open(&options).await.err().unwrap();
-    assert_eq!(
-        refused.to_string(),
-        "the database is unavailable: Postgres has too many connections (53300)"
+    assert!(refused.is_transient());
+    assert!(
+        refused.to_string().contains("too many connections"),
+        "{refused}"
     );
     drop((one, other));
 }

@@ -2,6 +2,7 @@
 
 mod audit_cuts;
 mod bucket_cuts;
+mod connections;
 mod cuts;
 mod failures;
 mod fencing;

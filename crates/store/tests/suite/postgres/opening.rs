@@ -85,9 +85,10 @@ async fn a_schema_older_or_newer_than_the_programs_is_refused_with_both_versions
               UPDATE _sqlx_migrations SET checksum = 'another' WHERE version = 2",
         )
         .await;
-    assert_eq!(
-        refused(&server).await.to_string(),
-        "the database holds what it should not: migration 2 is not the one that was applied"
+    let error = refused(&server).await.to_string();
+    assert!(
+        error.contains("migration 2 was applied by an incompatible build"),
+        "{error}"
     );
 }
 
@@ -166,10 +167,6 @@ async fn a_server_that_risks_what_it_acknowledged_is_refused() {
             "ALTER ROLE holdfast SET synchronous_commit = local",
             "synchronous_commit",
         ),
-        (
-            "ALTER DATABASE postgres SET default_transaction_read_only = on",
-            "transaction_read_only",
-        ),
     ] {
         meddler.run(set).await;
         let error = refused(&server).await;
@@ -177,19 +174,14 @@ async fn a_server_that_risks_what_it_acknowledged_is_refused() {
             matches!(error, OpenError::Setting { setting: found, .. } if found == setting),
             "{error}"
         );
-        meddler
-            .run(
-                "SET default_transaction_read_only = off; ALTER ROLE holdfast RESET ALL;
-                  ALTER DATABASE postgres RESET ALL",
-            )
-            .await;
+        meddler.run("ALTER ROLE holdfast RESET ALL").await;
     }
     opened(&options(&server)).await.close().await;
 
     let careless = Server::with(&["fsync=off"]);
     assert_eq!(
         refused(&careless).await.to_string(),
-        "Postgres' fsync must be on for the host's login, and is off"
+        "Postgres' fsync must be on for the host's login, and is off; change it in the settings of the server, database or role"
     );
 }
 
@@ -219,10 +211,7 @@ async fn a_server_that_is_not_there_is_unavailable_and_its_address_is_not_said()
     let url = "postgres://somebody:secret@localhost/there?host=/nonexistent";
     let options = PostgresOptions::new(url, 1, AN_HOUR).unwrap();
     let error = PostgresStore::open(&options).await.err().unwrap();
-    assert!(
-        matches!(error, OpenError::Store(StoreError::Unavailable(_))),
-        "{error}"
-    );
+    assert!(error.is_transient(), "{error}");
     let said = format!("{error} {error:?}");
     for secret in ["somebody", "secret", "nonexistent"] {
         assert!(!said.contains(secret), "{said}");

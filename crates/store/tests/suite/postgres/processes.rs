@@ -90,7 +90,7 @@ async fn a_process_stopped_in_mid_commit_is_outlived_and_commits_nothing_afterwa
     let new = loop {
         match store.take_lease(old.shard, holder(2), AN_HOUR).await {
             Ok(TakeLease::Taken(lease)) => break lease,
-            Err(StoreError::Unavailable(_)) => {}
+            Err(StoreError::Unavailable(_) | StoreError::Aborted(_)) => {}
             other => panic!("expected to be given the lease, got {other:?}"),
         }
     };

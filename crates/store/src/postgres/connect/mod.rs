@@ -1,0 +1,242 @@
+//! Connects to Postgres as libpq would. Nothing is cached: each connection rereads the URL file,
+//! the password file and the certificates, so rotated secrets take effect without a restart.
+
+mod conninfo;
+mod endpoint;
+mod files;
+mod relay;
+mod tls;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row};
+use tokio::time::timeout;
+
+use super::OpenError;
+use super::error::{READ_ONLY, TRANSACTION_POOLING, connect_failed};
+pub use conninfo::has_password;
+use conninfo::{ConnInfo, invalid, variable};
+use endpoint::Endpoint;
+
+/// Time allowed per address unless `connect_timeout` is set. libpq would wait forever.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+const TIMED_OUT: &str = "connecting to Postgres timed out; check that it is running, the \
+    firewall and any pooler's pool size, or raise `connect_timeout`";
+const UNRESOLVED: &str = "the Postgres host name does not resolve; check `host` and DNS";
+/// Variables that libpq turns into session settings.
+const SETTING_VARIABLES: [(&str, &str); 3] = [
+    ("PGTZ", "timezone"),
+    ("PGDATESTYLE", "datestyle"),
+    ("PGGEQO", "geqo"),
+];
+
+/// Where the connection string comes from.
+#[derive(Clone)]
+pub(super) enum Source {
+    Text(String),
+    File(PathBuf),
+}
+
+impl Source {
+    fn parse(&self) -> Result<ConnInfo, OpenError> {
+        match self {
+            Source::Text(text) => ConnInfo::parse(text.trim()),
+            Source::File(path) => ConnInfo::parse(
+                std::fs::read_to_string(path)
+                    .map_err(OpenError::UrlFile)?
+                    .trim(),
+            ),
+        }
+    }
+}
+
+/// What the caller requires of a new connection.
+#[derive(Clone)]
+pub(super) struct Session {
+    /// Applied after the login, because poolers reject or drop startup parameters.
+    pub(super) settings: Vec<(&'static str, String)>,
+    /// Skips standbys and read-only servers.
+    pub(super) writable: bool,
+    /// Refuses a pooler in transaction mode. Briefly takes a second connection.
+    pub(super) check_pooler: bool,
+}
+
+/// Opens connections to the servers of one connection string.
+#[derive(Clone)]
+pub(super) struct Connector {
+    source: Source,
+    /// The host that last worked is tried first, so a dead one does not delay every connection.
+    first_host: Arc<AtomicUsize>,
+}
+
+impl Connector {
+    /// Validates the connection string without connecting.
+    pub(super) fn new(source: Source) -> Result<Connector, OpenError> {
+        source.parse()?;
+        Ok(Connector {
+            source,
+            first_host: Arc::default(),
+        })
+    }
+
+    /// Tries each address of each host once. Like libpq, stops at one that rejects the login.
+    pub(super) async fn connect(&self, session: Session) -> Result<PgConnection, OpenError> {
+        let source = self.source.clone();
+        let plan = tokio::task::spawn_blocking(move || Plan::load(&source, session)).await;
+        let plan = plan.map_err(|error| connect_failed(sqlx::Error::Io(error.into())))??;
+        let first = self.first_host.load(Ordering::Relaxed);
+        let unresolved = || OpenError::NotReady(UNRESOLVED.to_owned());
+        let mut failures = Vec::new();
+        for offset in 0..plan.endpoints.len() {
+            let index = (first + offset) % plan.endpoints.len();
+            let (endpoint, label) = (&plan.endpoints[index], format!("host {}", index + 1));
+            let Ok(Ok(addresses)) = timeout(plan.timeout, endpoint.resolve()).await else {
+                failures.push((label, unresolved()));
+                continue;
+            };
+            for address in addresses {
+                let error =
+                    match timeout(plan.timeout, Box::pin(plan.open(endpoint, address))).await {
+                        Ok(Ok(connection)) => {
+                            self.first_host.store(index, Ordering::Relaxed);
+                            return Ok(connection);
+                        }
+                        Ok(Err(error)) if error.is_transient() => error,
+                        Ok(Err(error)) => {
+                            self.first_host.store(0, Ordering::Relaxed);
+                            return Err(error);
+                        }
+                        Err(_) => OpenError::NotReady(TIMED_OUT.to_owned()),
+                    };
+                failures.push((label.clone(), error));
+            }
+        }
+        Err(combine(failures).unwrap_or_else(unresolved))
+    }
+}
+
+/// The configuration of one connection attempt.
+struct Plan {
+    endpoints: Vec<Endpoint>,
+    timeout: Duration,
+    session: Session,
+}
+
+impl Plan {
+    fn load(source: &Source, mut session: Session) -> Result<Plan, OpenError> {
+        let info = source.parse()?;
+        let timeout = match info
+            .get("connect_timeout")
+            .map(|text| text.trim().parse::<i32>())
+        {
+            None => DEFAULT_TIMEOUT,
+            Some(Ok(..=0)) => Duration::MAX,
+            Some(Ok(seconds)) => Duration::from_secs(seconds.unsigned_abs().into()),
+            Some(Err(_)) => {
+                return Err(invalid(
+                    "connect_timeout",
+                    "must be a whole number of seconds",
+                ));
+            }
+        };
+        for option in info.get("options").unwrap_or_default().split_whitespace() {
+            let option = option.trim_start_matches("-c").trim_start_matches("--");
+            let name = option
+                .split('=')
+                .next()
+                .unwrap_or_default()
+                .replace('-', "_");
+            if let Some((name, _)) = session
+                .settings
+                .iter()
+                .find(|(ours, _)| ours.eq_ignore_ascii_case(&name))
+            {
+                let problem =
+                    format!("(or PGOPTIONS) sets {name}, which holdfast manages; remove it");
+                return Err(invalid("options", problem));
+            }
+        }
+        for (name, setting) in SETTING_VARIABLES {
+            let value = variable(name)?.filter(|value| !value.eq_ignore_ascii_case("default"));
+            session.settings.extend(value.map(|value| (setting, value)));
+        }
+        session.writable |= info
+            .get("target_session_attrs")
+            .is_some_and(|attrs| attrs != "any");
+        Ok(Plan {
+            endpoints: Endpoint::load_all(&info)?,
+            timeout,
+            session,
+        })
+    }
+
+    async fn open(
+        &self,
+        endpoint: &Endpoint,
+        address: Option<SocketAddr>,
+    ) -> Result<PgConnection, OpenError> {
+        let mut connection = endpoint.login(address).await?;
+        // First, so that our settings never reach a backend that other clients share.
+        if self.session.check_pooler {
+            let mut other = endpoint.login(address).await?;
+            let is_shared = shares_backends(&mut connection, &mut other).await?;
+            other.close().await.map_err(connect_failed)?;
+            if is_shared {
+                return Err(OpenError::Rejected(TRANSACTION_POOLING.to_owned()));
+            }
+        }
+        let mut sql = String::new();
+        for (name, value) in &self.session.settings {
+            let value = value.replace('\\', "\\\\").replace('\'', "''");
+            sql += &format!("SET {name} = E'{value}'; ");
+        }
+        sql += "SHOW transaction_read_only";
+        if query_text(&mut connection, &sql).await? == "on" && self.session.writable {
+            return Err(OpenError::NotReady(READ_ONLY.to_owned()));
+        }
+        Ok(connection)
+    }
+}
+
+/// Detects transaction pooling: two clients see the same backend, or one client sees several.
+async fn shares_backends(
+    one: &mut PgConnection,
+    other: &mut PgConnection,
+) -> Result<bool, OpenError> {
+    // Some proxies share backends only until a client's first SET.
+    const BACKEND: &str = "SET holdfast.session = on; SELECT pg_backend_pid()::text";
+    let backend = query_text(one, BACKEND).await?;
+    Ok(query_text(one, BACKEND).await? != backend
+        || query_text(other, BACKEND).await? == backend
+        || query_text(one, BACKEND).await? != backend)
+}
+
+/// Runs `sql` unprepared and returns its one value.
+async fn query_text(connection: &mut PgConnection, sql: &str) -> Result<String, OpenError> {
+    let row = connection
+        .fetch_one(sqlx::raw_sql(AssertSqlSafe(sql)))
+        .await;
+    row.and_then(|row| row.try_get(0)).map_err(connect_failed)
+}
+
+/// Merges the errors of labelled attempts. Labels appear only if the causes differ.
+fn combine(mut failures: Vec<(String, OpenError)>) -> Option<OpenError> {
+    failures.dedup_by_key(|(_, error)| error.to_string());
+    if failures.len() < 2 {
+        return failures.pop().map(|(_, error)| error);
+    }
+    let causes: Vec<_> = failures
+        .iter()
+        .map(|(label, error)| format!("[{label}] {error}"))
+        .collect();
+    Some(
+        match failures.iter().all(|(_, error)| error.is_transient()) {
+            true => OpenError::NotReady(causes.join(" ")),
+            false => OpenError::Rejected(causes.join(" ")),
+        },
+    )
+}

@@ -1,0 +1,54 @@
+//! A real PgBouncer in front of a test's server.
+
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Child;
+
+use super::{LOGIN, Server, as_user, free_port, pause};
+
+/// A running PgBouncer, killed when dropped.
+pub struct PgBouncer {
+    process: Child,
+    port: u16,
+}
+
+impl PgBouncer {
+    /// Starts one with stock settings plus `settings`, lines such as `pool_mode = transaction`.
+    pub fn start(server: &Server, settings: &str) -> PgBouncer {
+        let port = free_port();
+        let users = server.write_secret("users.txt", &format!("\"{LOGIN}\" \"s3cret\"\n"));
+        let config = format!(
+            "[databases]\npostgres = host={} port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
+             listen_port = {port}\nunix_socket_dir =\nauth_file = {}\n{settings}\n",
+            server.directory().display(),
+            server.port(),
+            users.display(),
+        );
+        let config = server.write_secret("pgbouncer.ini", &config);
+        // Debian installs it outside an ordinary user's PATH.
+        let debian = Some(Path::new("/usr/sbin/pgbouncer")).filter(|path| path.exists());
+        let process = as_user(debian.unwrap_or(Path::new("pgbouncer")))
+            .arg(config)
+            .spawn()
+            .unwrap();
+        let mut pooler = PgBouncer { process, port };
+        while TcpStream::connect(("127.0.0.1", port)).is_err() {
+            let exited = pooler.process.try_wait().unwrap();
+            assert_eq!(exited, None, "pgbouncer did not start; is it installed?");
+            pause();
+        }
+        pooler
+    }
+
+    /// The URL of the server's database through the pooler, with the password `s3cret`.
+    pub fn url(&self) -> String {
+        format!("postgres://{LOGIN}:s3cret@127.0.0.1:{}/postgres", self.port)
+    }
+}
+
+impl Drop for PgBouncer {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
