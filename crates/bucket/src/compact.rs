@@ -189,11 +189,6 @@ impl Compaction {
         store.mark_compacted(lease, space).await?;
         Ok(done)
     }
-
-    /// Whose it is, and the lease it goes on under.
-    pub fn place(&self) -> (ContentId, Lease) {
-        (self.space, self.lease)
-    }
 }
 
 /// A segment in the bucket that the store doesn't know of.

@@ -73,9 +73,10 @@ pub async fn flush_space(
 
     let mut flushed = Flushed::default();
     if let Some(segment) = first_segment(&versions, segment_bytes) {
+        drop(versions);
         write(store, bucket, place, &writer, segment, &mut flushed).await?;
     }
-    flushed.more = !store.unsegmented(space, 1).await?.is_empty();
+    flushed.more = store.backlog(space).await?.is_some();
     Ok(flushed)
 }
 

@@ -35,6 +35,11 @@ impl Unflushed {
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
+    /// Records that a segment covered `bytes`. The remainder keeps its deadline.
+    pub fn flushed(&mut self, bytes: u64) {
+        self.bytes = self.bytes.saturating_sub(bytes);
+    }
+
     /// Bytes that were committed.
     pub fn bytes(&self) -> u64 {
         self.bytes

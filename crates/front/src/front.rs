@@ -11,10 +11,12 @@ use crate::shared::{Phase, Shared};
 use crate::{closing, handshake, open};
 use axum::Router;
 use axum::serve::{Listener, ListenerExt};
+use futures::FutureExt;
 use link::{FrontEnd, ToWorker};
 use minca_sync::close::Close;
 use std::collections::HashSet;
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -127,6 +129,11 @@ impl FrontHandle {
         }
     }
 
+    /// Whether a listener, or the task that enforces address suspensions, has died.
+    pub fn has_failed(&self) -> bool {
+        self.suspending.is_finished() || self.accepting.iter().any(JoinHandle::is_finished)
+    }
+
     /// Whether the link to the worker is down. Every socket is closed then, and the
     /// front-end is of no more use.
     pub fn is_cut_off(&self) -> bool {
@@ -214,7 +221,8 @@ where
         upgrade.unread,
     );
     tokio::select! {
-        () = live(&mut peer, target) => {}
+        // Even after a panic, the worker must learn that the connection is gone.
+        _ = AssertUnwindSafe(live(&mut peer, target)).catch_unwind() => {}
         () = shared.reached(Phase::Over) => {}
     }
     let worker_knows = peer.worker_knows;

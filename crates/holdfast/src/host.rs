@@ -10,12 +10,13 @@ use bucket::{Bucket, BucketError, ProbeError};
 use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity};
 use futures::StreamExt;
 use hosting::policy::Policy;
+use jobs::{Queue, Runner};
 use minca_record::did::Did;
 use minca_record::signing::SigningKey;
 use prometheus::Registry;
 use store::{Shard, Store, StoreError};
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use worker::{StartError, Stores, Worker, WorkerConfig, WorkerMetrics};
 
@@ -117,6 +118,7 @@ pub struct Host {
     front: FrontHandle,
     worker: Arc<Worker>,
     upkeep: Option<Arc<Upkeep>>,
+    jobs: Runner,
     database: Database,
     bucket: Bucket,
     process: ProcessState,
@@ -190,13 +192,7 @@ impl Host {
         let front_metrics = FrontMetrics::register(&registry)?;
         let worker_metrics = WorkerMetrics::register(&registry)?;
         process.register(&registry)?;
-        let serving = serve_operator(
-            health,
-            admin_listener,
-            &late,
-            Arc::clone(&addresses),
-            &stop_serving,
-        );
+        let serving = serve_operator(health, admin_listener, &late, &stop_serving);
         let bucket = process.recover(config, &database, bucket).await?;
         let (front_end, worker_end) = match process.link() {
             LinkKind::Channel => link::pair(),
@@ -212,14 +208,17 @@ impl Host {
             }),
             None => None,
         };
-        let due = Arc::new(Notify::new());
+        let job_metrics = worker_metrics.jobs.clone();
+        let jobs = Runner::new(job_metrics.clone());
+        addresses.spawn_reload(&jobs);
+        let due = Queue::default();
         let stores = Stores {
             spaces: store,
             hosting: policy.clone().map(|policy| worker::Hosting {
                 store: Arc::clone(database.hosting()),
                 policy,
                 others_write: database.is_shared(),
-                changed: Arc::clone(&due),
+                changed: due.clone(),
             }),
         };
         late.waiting_for("a database lease");
@@ -246,6 +245,7 @@ impl Host {
                     policy,
                     clock: seconds_since_1970,
                     due,
+                    metrics: job_metrics,
                     has_others: database.is_shared(),
                     is_in_charge: in_charge(&worker),
                     spaces_changed: has_look(&worker),
@@ -295,6 +295,7 @@ impl Host {
             front,
             worker,
             upkeep,
+            jobs,
             database,
             bucket,
             process,
@@ -338,8 +339,11 @@ impl Host {
         if self.front.is_cut_off() {
             return Some("front-end and worker lost each other");
         }
+        if self.front.has_failed() || self.worker.has_failed() || self.serving.is_finished() {
+            return Some("a listener, router or committer task died; see the preceding error");
+        }
         let lost = self.worker.has_lost_its_leases();
-        lost.then_some("other processes took over all its leases of the database")
+        lost.then_some("other processes took over all its leases, or the lease manager died")
     }
 
     /// Stops: sockets are closed, open spaces come to rest, the bucket gets what it
@@ -355,6 +359,7 @@ impl Host {
                 "the task of the operator's ports failed"
             );
         }
+        self.jobs.stop().await;
         if let Some(upkeep) = self.upkeep {
             upkeep.stop().await;
         }
@@ -399,20 +404,13 @@ fn serve_operator(
     health: JoinHandle<std::io::Result<()>>,
     admin: TcpListener,
     late: &Late,
-    addresses: Arc<AddressList>,
     stop: &watch::Sender<bool>,
 ) -> JoinHandle<()> {
     let metrics = async { health.await? };
     let admin = serve_until(admin, late.admin.router(), stopped(stop));
     tokio::spawn(async move {
-        tokio::select! {
-            (metrics, admin) = async { tokio::join!(metrics, admin) } => {
-                for error in [metrics, admin].into_iter().filter_map(Result::err) {
-                    tracing::error!(%error, "a port of the operator's failed");
-                }
-            }
-            // Never ends.
-            () = addresses.keep() => {}
+        if let Err(error) = tokio::try_join!(metrics, admin) {
+            tracing::error!(%error, "the metrics or admin listener failed");
         }
     })
 }

@@ -60,7 +60,7 @@ pub use reasons::{
 };
 pub use recovery::{RecoveryStore, RollbackDetector, Watermark};
 pub use room::{room_left, room_of};
-pub use segments::{Behind, Replacement, SegmentKey, SegmentRow, StoreWriter};
+pub use segments::{Backlog, Behind, Replacement, SegmentKey, SegmentRow, StoreWriter};
 pub use sqlite::{OpenError, SqliteReader, SqliteStore, lock_folder};
 pub use subscriptions::{
     AcceptedRequest, OverdueSubscription, SubscriptionChange, Subscriptions, Written,
@@ -364,6 +364,8 @@ pub trait Store: Send + Sync + 'static {
         shard: Shard,
         limit: usize,
     ) -> Result<Vec<UnlistedSpace>, StoreError>;
+    /// The space's row, if it is among [`Store::spaces_to_list`].
+    async fn unlisted(&self, space: &ContentId) -> Result<Option<UnlistedSpace>, StoreError>;
     /// Notes of which revision a space's record in the bucket is; of a space that is held no
     /// more, since which there is none.
     async fn mark_listed(
@@ -388,6 +390,8 @@ pub trait Store: Send + Sync + 'static {
         space: &ContentId,
         max_bytes: usize,
     ) -> Result<Vec<StoredVersion>, StoreError>;
+    /// The extent of [`Store::unsegmented`], without reading the versions. `None` if there are none.
+    async fn backlog(&self, space: &ContentId) -> Result<Option<Backlog>, StoreError>;
     /// The store writer of this lease's term for a space, made from `fresh` if there is none yet.
     async fn store_writer(
         &self,

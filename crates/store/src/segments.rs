@@ -4,6 +4,30 @@ use std::time::Duration;
 
 use minca_record::content_id::ContentId;
 
+use crate::StoreError;
+use crate::codec::count;
+
+/// The versions of a space that no segment holds yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    /// The sequence number of the oldest.
+    pub first: u64,
+    /// The sequence number of the newest. Versions committed later get higher ones.
+    pub last: u64,
+    /// The size of the oldest's envelope and body, in bytes.
+    pub first_bytes: u64,
+}
+
+impl Backlog {
+    pub(crate) fn from_row((first, last, bytes): (i64, i64, i64)) -> Result<Backlog, StoreError> {
+        Ok(Backlog {
+            first: count(first)?,
+            last: count(last)?,
+            first_bytes: count(bytes)?,
+        })
+    }
+}
+
 /// A store writer id of this host for a space, under one term (05 §16.2, 08 §14.4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreWriter {

@@ -75,6 +75,8 @@ struct State {
     answers: (usize, bool),
     /// An object whose reads wait, by its name, after so many that don't.
     held_up: Option<(String, usize)>,
+    put_faults: Vec<(String, PutFault)>,
+    broken_puts: usize,
     /// What was read last of another object.
     last_read: Bytes,
     /// How often each fault was met.
@@ -184,6 +186,14 @@ async fn say_nothing<T>(silent: &Notify) -> T {
     std::future::pending().await
 }
 
+/// What happens to a PUT selected by [`BadVendor::break_puts`].
+#[derive(Clone, Copy, Debug)]
+pub enum PutFault {
+    Error,
+    Panic,
+    Hang,
+}
+
 impl<S: ObjectStore + MultipartStore + ?Sized> BadVendor<S> {
     pub fn new(objects: Arc<S>, seed: u64) -> Self {
         let state = State {
@@ -198,6 +208,8 @@ impl<S: ObjectStore + MultipartStore + ?Sized> BadVendor<S> {
             to_break_off: 0,
             answers: (usize::MAX, false),
             held_up: None,
+            put_faults: Vec::new(),
+            broken_puts: 0,
             last_read: Bytes::new(),
             met: BTreeMap::new(),
         };
@@ -259,9 +271,37 @@ impl<S: ObjectStore + MultipartStore + ?Sized> BadVendor<S> {
         self.state().held_up = Some((name.to_owned(), reads));
     }
 
+    /// Injects `fault` into every PUT whose key contains `pattern`, until [`BadVendor::let_go`].
+    pub fn break_puts(&self, pattern: &str, fault: PutFault) {
+        self.state().put_faults.push((pattern.to_owned(), fault));
+    }
+
+    /// The number of PUTs that met such a fault.
+    pub fn broken_puts(&self) -> usize {
+        self.state().broken_puts
+    }
+
+    async fn inject_put_fault(&self, at: &Path) -> Result<()> {
+        let released = self.let_go.notified();
+        let faults = self.state().put_faults.clone();
+        let fault = faults.iter().find(|it| at.as_ref().contains(&it.0));
+        self.state().broken_puts += usize::from(fault.is_some());
+        match fault.map(|it| it.1) {
+            Some(PutFault::Error) => {
+                let (store, source) = ("test", "injected failure".into());
+                return Err(object_store::Error::Generic { store, source });
+            }
+            Some(PutFault::Panic) => panic!("injected panic"),
+            Some(PutFault::Hang) => released.await,
+            None => {}
+        }
+        Ok(())
+    }
+
     /// Answers what was held up.
     pub fn let_go(&self) {
         self.state().held_up = None;
+        self.state().put_faults.clear();
         self.let_go.notify_waiters();
     }
 
@@ -385,6 +425,7 @@ impl<S: ObjectStore + MultipartStore + ?Sized> ObjectStore for BadVendor<S> {
         payload: PutPayload,
         options: PutOptions,
     ) -> Result<PutResult> {
+        self.inject_put_fault(at).await?;
         let after = self.begin().await?;
         let is_new = self.objects.head(at).await.is_err();
         let put = self.objects.put_opts(at, payload, options).await;

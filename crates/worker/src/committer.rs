@@ -11,7 +11,7 @@ use minca_record::content_id::ContentId;
 use store::{BatchError, Lease, Shard, SpaceBatch, Store, StoreError};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-use crate::due::DueSpaces;
+use crate::jobs::FlushQueue;
 use crate::lease::Leases;
 
 /// Batches of a shard that may wait for a commit. An engine has at most one.
@@ -44,7 +44,7 @@ impl Committer {
     pub(crate) fn start(
         store: &Arc<dyn Store>,
         held: &watch::Receiver<Leases>,
-        due: &Arc<DueSpaces>,
+        due: &Arc<FlushQueue>,
         at_once: usize,
     ) -> Committer {
         let turns = Arc::new(Semaphore::new(at_once.max(1)));
@@ -62,6 +62,11 @@ impl Committer {
         };
         let shards = (0..store.shards()).map(start).collect();
         Committer { shards }
+    }
+
+    /// Whether a shard's task has died. While this handle exists, only a panic ends one.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.shards.iter().any(mpsc::Sender::is_closed)
     }
 
     /// Waits until every batch of a shard handed over so far has landed or failed. A
@@ -114,7 +119,7 @@ struct Task {
     store: Arc<dyn Store>,
     shard: Shard,
     held: watch::Receiver<Leases>,
-    due: Arc<DueSpaces>,
+    due: Arc<FlushQueue>,
     /// A permit for each commit that may be landing.
     turns: Arc<Semaphore>,
 }

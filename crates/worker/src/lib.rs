@@ -3,23 +3,20 @@
 //! A worker hears front-ends over a link. One task hears the link and knows
 //! which connection is in which space (`router`); a task per connection parses
 //! what its peer sends; a task per open space drives an engine; a task per shard
-//! commits what they hand it; threads of their own check signatures; one task
-//! writes to the bucket; one keeps the leases. Each hands on over a bounded
+//! commits what they hand it; threads of their own check signatures; `jobs`
+//! write to the bucket; one task keeps the leases. Each hands on over a bounded
 //! channel and waits where that is full, so that a slow part slows what feeds
 //! it, down to the socket, and nothing else.
 
 mod address_work;
-mod behind;
 mod budget;
 mod committer;
 mod config;
 mod connection;
-mod due;
 mod fair_queue;
 mod files;
-mod flush;
 mod hosting;
-mod housekeeping;
+mod jobs;
 mod lease;
 mod memory;
 mod metrics;
@@ -27,13 +24,12 @@ mod opening;
 mod outage;
 mod pause;
 mod read_places;
-mod restoring;
 mod router;
-mod scrubbing;
 mod shared;
 mod sockets;
 mod space;
 mod stale_space;
+mod system;
 mod verify_pool;
 mod watched;
 mod who;

@@ -1,6 +1,7 @@
 //! What a worker counts (08 §21). No label names a space, a DID or an address.
 
 use engine::{Answer, Count};
+use jobs::JobMetrics;
 use prometheus::{
     Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
 };
@@ -44,8 +45,6 @@ pub struct WorkerMetrics {
     pub memory_freed: IntCounterVec,
     /// Shards whose lease this worker holds.
     pub shards: IntGauge,
-    /// 1 while the last attempt to write to the bucket failed, else 0.
-    pub flush_failing: IntGauge,
     /// Seconds that the bucket is behind, by what it lacks: `write`, what no segment holds yet;
     /// `rewrite`, what segments still hold. And how many that may be while all is well.
     pub behind: IntGaugeVec,
@@ -71,8 +70,8 @@ pub struct WorkerMetrics {
     /// Segments of others that were looked at: `read`, `waits` for other versions, `damaged`,
     /// `too_large`.
     pub pulled: IntCounterVec,
-    /// Rounds of writing to the bucket that failed and are made again.
-    pub flushes_failed: IntCounter,
+    /// Runs of background jobs.
+    pub jobs: JobMetrics,
 }
 
 impl WorkerMetrics {
@@ -171,10 +170,6 @@ impl WorkerMetrics {
                 "done",
             )?,
             shards: IntGauge::new("minca_host_shards", "Shards whose lease this process holds")?,
-            flush_failing: IntGauge::new(
-                "minca_host_flush_failing",
-                "1 while the last attempt to write to the bucket failed",
-            )?,
             behind: IntGaugeVec::new(
                 Opts::new(
                     "minca_host_bucket_behind_seconds",
@@ -233,10 +228,7 @@ impl WorkerMetrics {
                 "minca_host_segments_total",
                 "Segments written to the bucket",
             )?,
-            flushes_failed: IntCounter::new(
-                "minca_host_flushes_failed_total",
-                "Rounds of writing to the bucket that failed",
-            )?,
+            jobs: JobMetrics::register(registry)?,
         };
         registry.register(Box::new(metrics.versions.clone()))?;
         registry.register(Box::new(metrics.reasons.clone()))?;
@@ -260,7 +252,6 @@ impl WorkerMetrics {
         registry.register(Box::new(metrics.waiting_for_memory.clone()))?;
         registry.register(Box::new(metrics.memory_freed.clone()))?;
         registry.register(Box::new(metrics.shards.clone()))?;
-        registry.register(Box::new(metrics.flush_failing.clone()))?;
         registry.register(Box::new(metrics.behind.clone()))?;
         registry.register(Box::new(metrics.behind_bound.clone()))?;
         registry.register(Box::new(metrics.segments.clone()))?;
@@ -273,7 +264,6 @@ impl WorkerMetrics {
         registry.register(Box::new(metrics.restored.clone()))?;
         registry.register(Box::new(metrics.segments_lost.clone()))?;
         registry.register(Box::new(metrics.pulled.clone()))?;
-        registry.register(Box::new(metrics.flushes_failed.clone()))?;
         Ok(metrics)
     }
 

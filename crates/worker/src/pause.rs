@@ -39,10 +39,21 @@ impl Pause {
         self.gauge.set(i64::from(is_paused));
     }
 
-    /// Leave to take a step, for as long as the answer is kept; `None` while it is paused.
-    pub(crate) async fn leave(&self) -> Option<RwLockReadGuard<'_, ()>> {
-        let at_work = self.at_work.read().await;
-        (!*self.is_paused.borrow()).then_some(at_work)
+    /// A permit for one step, which a pause waits for. `None` while paused.
+    pub(crate) fn try_permit(&self) -> Option<RwLockReadGuard<'_, ()>> {
+        let permit = self.at_work.try_read().ok()?;
+        (!*self.is_paused.borrow()).then_some(permit)
+    }
+
+    /// Like [`Pause::try_permit`], but waits out a pause. Do not hold a space's lock while waiting.
+    pub(crate) async fn permit(&self) -> RwLockReadGuard<'_, ()> {
+        loop {
+            self.is_over().await;
+            let permit = self.at_work.read().await;
+            if !*self.is_paused.borrow() {
+                return permit;
+            }
+        }
     }
 
     /// Waits until it is not paused.
@@ -76,7 +87,7 @@ mod tests {
     #[tokio::test]
     async fn a_pause_waits_for_the_step_under_way_and_lets_nobody_begin_another() {
         let pause = pause(false);
-        let step = pause.leave().await.unwrap();
+        let step = pause.try_permit().unwrap();
         let begun = tokio::spawn({
             let pause = Arc::clone(&pause);
             async move { pause.begin().await }
@@ -88,10 +99,10 @@ mod tests {
         assert!(!begun.is_finished());
         drop(step);
         begun.await.unwrap();
-        assert!(pause.leave().await.is_none());
+        assert!(pause.try_permit().is_none());
         pause.end();
         pause.is_over().await;
-        assert!(pause.leave().await.is_some());
+        assert!(pause.try_permit().is_some());
         assert_eq!(pause.gauge.get(), 0);
     }
 

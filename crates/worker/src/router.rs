@@ -78,6 +78,7 @@ impl Router {
                 Some(ended) = self.tasks.join_next(), if !self.tasks.is_empty() => self.ended(ended),
             }
         }
+        drop(orders);
         self.connections.clear();
         self.spaces.clear();
         while self.tasks.join_next().await.is_some() {}

@@ -7,21 +7,22 @@ use bucket::Bucket;
 use engine::Millis;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use store::{Lease, Store};
-use tokio::sync::{Notify, watch};
+use store::{Lease, Shard, Store};
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::address_work::AddressWork;
 use crate::committer::Committer;
 use crate::config::WorkerConfig;
-use crate::due::DueSpaces;
 use crate::files::{FileRoom, SmallFiles};
 use crate::hosting::{Carrying, OpenSpaces};
+use crate::jobs::{Queues, SpaceLocks};
 use crate::lease::Leases;
 use crate::memory::SpaceMemory;
 use crate::metrics::WorkerMetrics;
 use crate::pause::Pause;
 use crate::read_places::ReadPlaces;
+use crate::router::Order;
 use crate::verify_pool::VerifyPool;
 use crate::who::NoteChecks;
 use crate::yielding::YieldingThreads;
@@ -44,8 +45,8 @@ pub(crate) struct Shared {
     pub(crate) by_address: AddressWork,
     /// The leases of the moment.
     pub(crate) held: watch::Receiver<Leases>,
-    /// What the bucket lacks.
-    pub(crate) due: Arc<DueSpaces>,
+    pub(crate) queues: Queues,
+    pub(crate) space_locks: SpaceLocks,
     /// Whether the bucket is left as it is.
     pub(crate) pause: Pause,
     /// What open spaces take.
@@ -54,8 +55,8 @@ pub(crate) struct Shared {
     pub(crate) file_room: FileRoom,
     pub(crate) small_files: SmallFiles,
     pub(crate) metrics: WorkerMetrics,
-    /// Told when there is a space to read back from the bucket while the worker runs.
-    pub(crate) came_to_be_lost: Notify,
+    /// Commands for the router.
+    pub(crate) orders: mpsc::Sender<Order>,
     /// How the spaces open here are held.
     pub(crate) open_spaces: OpenSpaces,
     /// What is done for subscriptions, if the host has any.
@@ -67,7 +68,17 @@ pub(crate) struct Shared {
 impl Shared {
     /// What a space is written under now; `None` where its shard isn't held here.
     pub(crate) fn lease_for(&self, space: &ContentId) -> Option<Lease> {
-        self.held.borrow().lease_of(self.store.shard_of(space))
+        self.lease_of(self.store.shard_of(space))
+    }
+
+    /// The shard's lease, if this worker can write under it now.
+    pub(crate) fn lease_of(&self, shard: Shard) -> Option<Lease> {
+        self.held.borrow().lease_of(shard)
+    }
+
+    /// The shards this worker can write now.
+    pub(crate) fn shards(&self) -> Vec<Shard> {
+        self.held.borrow().shards().collect()
     }
 
     /// The engines' clock.

@@ -3,29 +3,25 @@
 use bucket::schedule_restore;
 use minca_record::content_id::ContentId;
 use store::StoreError;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use crate::router::Order;
 use crate::shared::Shared;
 use crate::space::LetGo;
 
 /// Returns after one attempt. If that fails, the restore job retries.
-pub(crate) async fn restore(
-    shared: &Shared,
-    orders: &mpsc::Sender<Order>,
-    space: ContentId,
-) -> Result<(), StoreError> {
+pub(crate) async fn restore(shared: &Shared, space: ContentId) -> Result<(), StoreError> {
     tracing::warn!("the bucket holds versions that the database lacks; restoring the space");
     let lease = shared.lease_for(&space).ok_or(StoreError::Fenced)?;
     schedule_restore(&*shared.store, &lease, &space).await?;
     // Both orders fail only during shutdown.
     let (done, closed) = oneshot::channel();
     let who = LetGo::ToReadBack;
-    let _ = orders.send(Order::LetGo { space, who, done }).await;
+    let _ = shared.orders.send(Order::LetGo { space, who, done }).await;
     let _ = closed.await;
-    shared.came_to_be_lost.notify_one();
+    shared.queues.restore.scan(lease.shard);
     let (done, restored) = oneshot::channel();
-    let _ = orders.send(Order::ReadBack { space, done }).await;
+    let _ = shared.orders.send(Order::ReadBack { space, done }).await;
     let _ = restored.await;
     Ok(())
 }

@@ -7,29 +7,26 @@ use link::channel::WorkerEnd;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use store::{CarriedSpace, Holder, Lease, NewSpace, Shard, Store, StoreAround, StoreError};
-use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
+use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::address_work::AddressWork;
-use crate::behind;
 use crate::committer::Committer;
 use crate::config::WorkerConfig;
-use crate::due::DueSpaces;
 use crate::files::{FileRoom, SmallFiles};
-use crate::flush::{Flusher, seconds_since_1970};
-use crate::hosting::{self, Carrying, Hosting, OpenSpaces, let_go_changed};
+use crate::hosting::{Carrying, Hosting, OpenSpaces, let_go_changed};
+use crate::jobs::{FlushQueue, Jobs, Queues, SpaceLocks, flush_all, scan_on_lease_change};
 use crate::lease::Keeper;
 use crate::memory::SpaceMemory;
 use crate::metrics::WorkerMetrics;
 use crate::outage::StoreLog;
 use crate::pause::Pause;
 use crate::read_places::ReadPlaces;
-use crate::restoring;
 use crate::router::{Order, Router};
-use crate::scrubbing;
 use crate::shared::Shared;
 use crate::space::LetGo;
+use crate::system::seconds_since_1970;
 use crate::verify_pool::VerifyPool;
 use crate::watched::Heard;
 use crate::who::NoteChecks;
@@ -78,12 +75,11 @@ impl From<Arc<dyn Store>> for Stores {
     }
 }
 
-/// A running worker. Dropping it leaves its tasks running; call [`Worker::stop`].
+/// A running worker. Dropping it skips the final flush; call [`Worker::stop`].
 pub struct Worker {
     shared: Arc<Shared>,
     log: Arc<StoreLog>,
-    orders: mpsc::Sender<Order>,
-    flusher: Flusher,
+    jobs: Jobs,
     /// Taken by whoever stops the worker.
     tasks: Mutex<Option<Tasks>>,
     stop_leases: watch::Sender<bool>,
@@ -131,15 +127,17 @@ impl Worker {
         let (keeper, held) = keeper.await?;
         let (stop_leases, leases_stop) = watch::channel(false);
         let pool = VerifyPool::start(config.verify_threads)?;
-        let due = Arc::new(DueSpaces::new(FlushPolicy {
+        let due = Arc::new(FlushQueue::new(FlushPolicy {
             after: config.flush_after,
             bytes: config.segment_bytes as u64,
         }));
         let committer = Committer::start(&store, &held, &due, config.commits_at_once);
         let memory = Arc::new(SpaceMemory::new(config.space_memory, &metrics));
+        let (orders, waiting) = mpsc::channel(ORDERS_WAITING);
         let shared = Arc::new(Shared {
             memory,
-            due,
+            queues: Queues::new(due),
+            space_locks: SpaceLocks::default(),
             bulk_reads: ReadPlaces::new(config.bulk_reads_at_once),
             file_messages: ReadPlaces::new(config.bulk_reads_at_once),
             by_address: AddressWork::new(config.work_per_address),
@@ -156,38 +154,24 @@ impl Worker {
             notes: NoteChecks::default(),
             held,
             metrics,
-            came_to_be_lost: Notify::new(),
+            orders,
             open_spaces: OpenSpaces::default(),
-            carrying: carrying.clone(),
+            carrying,
             started: Instant::now(),
         });
         let (to_front, from_front) = end.split();
-        let (orders, waiting) = mpsc::channel(ORDERS_WAITING);
         let router = Router::new(Arc::clone(&shared), to_front);
         let router = router.run(from_front, waiting);
-        tokio::spawn(restoring::run(Arc::clone(&shared), orders.clone()));
-        tokio::spawn(scrubbing::run(Arc::clone(&shared), orders.clone()));
-        tokio::spawn(behind::run(Arc::clone(&shared)));
-        if let Some(carrying) = carrying {
-            tokio::spawn(hosting::run(Arc::clone(&shared), carrying, orders.clone()));
-        }
-        let (prober, mut probe_stop) = (Arc::clone(&log), leases_stop.clone());
-        tokio::spawn(async move {
-            while tokio::time::timeout(prober.probe_interval(), probe_stop.changed())
-                .await
-                .is_err()
-            {
-                prober.probe(&*stores.spaces).await;
-            }
-        });
+        let scans = scan_on_lease_change(Arc::clone(&shared));
         Ok(Worker {
-            flusher: Flusher::start(Arc::clone(&shared)),
+            jobs: Jobs::start(&shared, &log, stores.spaces),
             shared,
             log,
-            orders,
             tasks: Mutex::new(Some(Tasks {
                 router: tokio::spawn(router),
-                leases: tokio::spawn(keeper.keep(leases_stop)),
+                leases: tokio::spawn(async {
+                    tokio::join!(keeper.keep(leases_stop), scans);
+                }),
             })),
             stop_leases,
         })
@@ -228,6 +212,12 @@ impl Worker {
         self.shared.held.has_changed().is_err()
     }
 
+    /// Whether the router or a committer has died. Their state cannot be rebuilt, so the process
+    /// must restart.
+    pub fn has_failed(&self) -> bool {
+        self.shared.orders.is_closed() || self.shared.committer.has_failed()
+    }
+
     /// Holds a space from now on, or changes its read key; peers let in on
     /// another are let go.
     ///
@@ -258,7 +248,7 @@ impl Worker {
         have_read_back(store, &lease, space, seconds_since_1970()).await?;
         self.let_go(id, LetGo::ToReadBack).await;
         self.row_changed(&id);
-        self.shared.came_to_be_lost.notify_one();
+        self.shared.queues.restore.scan(lease.shard);
         Ok(())
     }
 
@@ -290,7 +280,7 @@ impl Worker {
         let begun = self.shared.store.begin_deleting(&lease, &space).await;
         let begun = begun.map_err(CarryError::from).or_else(nothing_there)?;
         if begun {
-            self.flusher.has_to_delete().await;
+            self.shared.queues.delete_space.scan(lease.shard);
         }
         Ok(begun)
     }
@@ -298,13 +288,11 @@ impl Worker {
     /// Another part of this process wrote subscriptions. Returns once whoever is in a space that
     /// isn't held any more was let go; what passes ask for is held soon after.
     pub async fn subscriptions_changed(&self) {
-        let Some(carrying) = &self.shared.carrying else {
-            return;
-        };
         self.let_go_changed(&self.shared.open_spaces.all()).await;
-        let shards: Vec<Shard> = self.shared.held.borrow().shards().collect();
-        self.shared.due.rows_changed(shards.iter().copied());
-        carrying.passes_changed(shards);
+        for shard in self.shared.shards() {
+            self.shared.queues.metadata.scan(shard);
+            self.shared.queues.passes.scan(shard);
+        }
     }
 
     /// The spaces held after `after`, at most `limit`.
@@ -330,9 +318,9 @@ impl Worker {
         self.shared.pause.end();
     }
 
-    /// Writes what the bucket lacks now, and returns when it is there.
+    /// Backs up everything committed before this call. False if any of it could not be written.
     pub async fn flush(&self) -> bool {
-        self.flusher.flush().await
+        flush_all(&self.shared).await
     }
 
     /// Stops, once the front-end is gone: open spaces come to rest, the bucket gets
@@ -350,7 +338,7 @@ impl Worker {
         if self.shared.committer.settle_all().await.is_err() {
             tracing::error!("a task that commits is gone");
         }
-        let flushed = self.flusher.stop().await;
+        let flushed = self.jobs.stop(&self.shared).await;
         self.stop_leases.send_replace(true);
         if let Err(error) = tasks.leases.await {
             tracing::error!(
@@ -368,6 +356,7 @@ impl Worker {
     async fn let_go(&self, space: ContentId, who: LetGo) {
         let (done, gone) = oneshot::channel();
         if self
+            .shared
             .orders
             .send(Order::LetGo { space, who, done })
             .await
@@ -384,17 +373,16 @@ impl Worker {
         let Some(carrying) = &self.shared.carrying else {
             return;
         };
-        let gone = let_go_changed(&self.shared, carrying, &self.orders, spaces).await;
+        let gone = let_go_changed(&self.shared, carrying, spaces).await;
         if gone.is_err() {
             // It is tried until the store can tell.
-            carrying.rows_changed();
+            self.shared.queues.disconnect.trigger(None);
         }
     }
 
     /// Has the bucket list a space as its row is now.
     fn row_changed(&self, space: &ContentId) {
-        let shard = self.shared.store.shard_of(space);
-        self.shared.due.rows_changed([shard]);
+        self.shared.queues.metadata.spaces().trigger(*space);
     }
 }
 

@@ -158,6 +158,8 @@ impl Failing {
         self.connection.close(&mut self.device).await;
         let mut loud = self.kit.look_back().await;
         loud.retain(|line| !line.contains("has a new cause"));
+        // Which jobs run into an outage depends on timing.
+        loud.retain(|line| !line.contains("background job failed") || line.contains("panicked"));
         let (fails, others): (Vec<_>, Vec<_>) =
             loud.into_iter().partition(|line| line.contains(FAILS));
         assert_eq!(fails.len(), outages, "{fails:?}");

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use front::{AddressKey, SuspendedAddresses};
+use jobs::{Job, Runner};
 use store::{HostingStore, StoreError, Suspended};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, interval_at};
 
 use super::PAGE;
 
@@ -58,20 +58,19 @@ impl AddressList {
         }
     }
 
-    /// Reads them every minute, for as long as it is let.
-    pub async fn keep(&self) {
-        self.read_every(READ_EVERY).await;
+    /// Starts a job that reloads the list every minute. A failed reload keeps the previous list.
+    pub fn spawn_reload(self: &Arc<Self>, runner: &Runner) {
+        self.reload_every(runner, READ_EVERY);
     }
 
-    async fn read_every(&self, wait: Duration) {
-        let mut next = interval_at(Instant::now() + wait, wait);
-        loop {
-            next.tick().await;
-            if let Err(error) = self.read().await {
-                // The worker says once that the database fails. Who is suspended stays so.
-                tracing::debug!(%error, "suspended addresses could not be read");
-            }
-        }
+    fn reload_every(self: &Arc<Self>, runner: &Runner, interval: Duration) {
+        let reload = |list: Arc<Self>| async move { Ok(list.read().await?) };
+        runner.spawn_periodic(
+            Job::new("suspended_addresses"),
+            interval,
+            Arc::clone(self),
+            reload,
+        );
     }
 }
 
@@ -108,22 +107,17 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        let wait = Duration::from_millis(5);
-        let keeping = async |is_suspended| {
-            tokio::select! {
-                () = list.read_every(wait) => {}
-                () = until(is_suspended) => {}
-            }
-        };
-        keeping(true).await;
+        let metrics = jobs::JobMetrics::register(&prometheus::Registry::new()).unwrap();
+        let runner = Runner::new(metrics.clone());
+        Arc::new(list).reload_every(&runner, Duration::from_millis(5));
+        until(true).await;
         store.suspend(&other, false).await.unwrap();
-        keeping(false).await;
+        until(false).await;
         store.suspend(&other, true).await.unwrap();
-        keeping(true).await;
+        until(true).await;
 
         store.close().await;
-        assert!(list.read().await.is_err());
-        let _ = tokio::time::timeout(wait * 5, list.read_every(wait)).await;
+        testkit::eventually!(metrics.failing("suspended_addresses") == 1);
         assert!(front.has(AddressKey::of(somebody)));
     }
 }

@@ -6,18 +6,18 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bucket::{Bucket, BucketError, FlushError, delete_document, document_subscription};
+use bucket::{Bucket, BucketError};
 use futures::future::BoxFuture;
 use hosting::document::BucketSecret;
 use hosting::policy::Policy;
-use hosting::subscription::{Subscription, SubscriptionId};
+use hosting::subscription::SubscriptionId;
 use hosting::sweep::Reading;
+use jobs::{Error, Job, JobMetrics, Next, Queue, Runner};
 use minca_record::content_id::ContentId;
 use store::{HostingStore, StoreError, room_of};
-use tokio::sync::{Notify, watch};
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 
+mod backup;
 mod sweeping;
 
 pub use sweeping::SweepReport;
@@ -28,11 +28,11 @@ const PAGE: usize = 500;
 const SWEEP_EVERY: Duration = Duration::from_secs(60 * 60);
 const MEASURE_EVERY: Duration = Duration::from_secs(10 * 60);
 
-/// What the bucket didn't take is tried again after so long.
-const RETRY: Duration = Duration::from_secs(30);
+/// How soon a sweep that a guard blocked is tried again.
+const BLOCKED_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How often another process may find out what one changed.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a call waits for the bucket.
 const SETTLES_WITHIN: Duration = Duration::from_secs(10);
@@ -56,7 +56,9 @@ pub struct UpkeepParts {
     /// The time now, in seconds since 1970.
     pub clock: fn() -> u64,
     /// Told when there is something to write, by the worker too.
-    pub due: Arc<Notify>,
+    pub due: Queue,
+    /// Where job runs are counted.
+    pub metrics: JobMetrics,
     /// Whether this process is the one to write and sweep.
     pub is_in_charge: Box<dyn Fn() -> bool + Send + Sync>,
     /// Whether other processes write to the store.
@@ -69,10 +71,8 @@ pub struct UpkeepParts {
 /// A running upkeep.
 pub struct Upkeep {
     parts: UpkeepParts,
-    /// Counts the rounds in which everything was written.
-    written: watch::Sender<u64>,
-    stop: watch::Sender<bool>,
-    task: Mutex<Option<JoinHandle<()>>>,
+    runner: Runner,
+    backups: Queue<SubscriptionId>,
     reading: Mutex<Reading>,
 }
 
@@ -80,14 +80,23 @@ impl Upkeep {
     /// Starts it.
     pub fn start(parts: UpkeepParts) -> Arc<Upkeep> {
         let upkeep = Arc::new(Upkeep {
+            runner: Runner::new(parts.metrics.clone()),
+            backups: Queue::default(),
             parts,
-            written: watch::Sender::new(0),
-            stop: watch::Sender::new(false),
-            task: Mutex::new(None),
             reading: Mutex::default(),
         });
-        let task = tokio::spawn(Arc::clone(&upkeep).run());
-        *upkeep.task.lock().unwrap_or_else(PoisonError::into_inner) = Some(task);
+        backup::spawn(&upkeep);
+        let (runner, sweeps, quota_scans) = (&upkeep.runner, Queue::default(), Queue::default());
+        let job = |name| Job::new(name).backoff(Duration::from_secs(15), MEASURE_EVERY / 2);
+        runner.spawn(job("sweep"), &sweeps, Arc::clone(&upkeep), run_sweep);
+        runner.spawn(
+            job("quota"),
+            &quota_scans,
+            Arc::clone(&upkeep),
+            run_quota_scan,
+        );
+        sweeps.trigger(());
+        quota_scans.schedule((), MEASURE_EVERY);
         upkeep
     }
 
@@ -96,30 +105,9 @@ impl Upkeep {
         &self.parts.policy
     }
 
-    /// Ends it, and returns once nothing is being written any more: another process may do that from
-    /// then on.
+    /// Cancels the jobs. The next leader finds unfinished work in the database.
     pub async fn stop(&self) {
-        self.stop.send_replace(true);
-        let task = self
-            .task
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
-        let Some(task) = task else {
-            return;
-        };
-        let abort = task.abort_handle();
-        match timeout(SETTLES_WITHIN, task).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::error!(
-                panicked = error.is_panic(),
-                "the task that looks after subscriptions failed"
-            ),
-            Err(_) => {
-                abort.abort();
-                tracing::warn!("the bucket takes too long with a subscription's document");
-            }
-        }
+        self.runner.stop().await;
     }
 
     /// Follows up on a change of a subscription, which is at `revision`. False where the bucket didn't
@@ -174,120 +162,15 @@ impl Upkeep {
     }
 
     async fn until_documented(&self, id: &SubscriptionId, revision: u64) -> bool {
-        let mut written = self.written.subscribe();
+        let mut delay = Duration::ZERO;
         loop {
             match self.parts.store.is_documented(id, revision).await {
-                Ok(true) => return true,
-                Ok(false) => {}
-                Err(_) => return false,
+                Ok(false) => sleep(delay).await,
+                result => return result.is_ok(),
             }
-            self.parts.due.notify_one();
-            // Another process may be the one that writes.
-            let _ = timeout(LOOK_EVERY / 4, written.changed()).await;
-        }
-    }
-
-    async fn run(self: Arc<Self>) {
-        let mut stop = self.stop.subscribe();
-        let now = Instant::now();
-        let mut next = Next {
-            document: now,
-            sweep: now,
-            measure: now + MEASURE_EVERY,
-        };
-        loop {
-            tokio::select! {
-                biased;
-                // Whoever could stop it is gone, or did.
-                _ = stop.wait_for(|stop| *stop) => return,
-                () = self.parts.due.notified() => next.document = Instant::now(),
-                () = sleep_until(next.first()) => {}
-            }
-            if !(self.parts.is_in_charge)() {
-                next.document = Instant::now() + LOOK_EVERY;
-                next.sweep = next.sweep.max(next.document);
-                next.measure = next.measure.max(next.document);
-                continue;
-            }
-            self.do_what_is_due(&mut next).await;
-        }
-    }
-
-    async fn do_what_is_due(&self, next: &mut Next) {
-        let is_due = |at: Instant| at <= Instant::now();
-        if is_due(next.document) {
-            let is_written = match self.write_documents().await {
-                Ok(is_written) => is_written,
-                // The store's failures are said elsewhere.
-                Err(FlushError::Store(_)) => false,
-                Err(error) => {
-                    tracing::error!(%error, "subscriptions could not be written to the bucket; tried again later");
-                    false
-                }
-            };
-            let until_next = match (is_written, self.parts.has_others) {
-                (true, true) => LOOK_EVERY,
-                (true, false) => SWEEP_EVERY,
-                (false, _) => RETRY,
-            };
-            next.document = Instant::now() + until_next;
-            if is_written {
-                self.written.send_modify(|rounds| *rounds += 1);
-            }
-        }
-        if is_due(next.sweep) {
-            // One that may not run yet is tried soon.
-            let is_done = self.sweep().await.is_ok_and(|report| report.ran);
-            next.sweep = Instant::now() + if is_done { SWEEP_EVERY } else { RETRY };
-            next.document = Instant::now();
-        }
-        if is_due(next.measure) {
-            let measured = self.measure().await;
-            next.measure = Instant::now()
-                + if measured.is_ok() {
-                    MEASURE_EVERY
-                } else {
-                    RETRY
-                };
-        }
-    }
-
-    /// Has the bucket know every subscription as it is. False where it knows a later copy of one.
-    async fn write_documents(&self) -> Result<bool, FlushError> {
-        let UpkeepParts {
-            store,
-            bucket,
-            secret,
-            ..
-        } = &self.parts;
-        let store = &**store;
-        let (mut last, mut is_all): (Option<Subscription>, bool) = (None, true);
-        loop {
-            let page = store.subscriptions_to_document(last.as_ref(), PAGE).await?;
-            for subscription in &page {
-                let nonce = nonce().ok_or_else(no_randomness)?;
-                let is_put = document_subscription(store, bucket, secret, nonce, subscription);
-                if !is_put.await? {
-                    is_all = false;
-                    tracing::error!(
-                        "the bucket has a later copy of a subscription than the database, which was \
-                         brought back from before it: `holdfast restore --all` takes in what it lacks"
-                    );
-                }
-            }
-            if page.len() < PAGE {
-                break;
-            }
-            last = page.into_iter().next_back();
-        }
-        loop {
-            let page = store.documents_to_delete(PAGE).await?;
-            for (id, revision) in &page {
-                delete_document(store, bucket, secret, id, *revision).await?;
-            }
-            if page.len() < PAGE {
-                return Ok(is_all);
-            }
+            // If another process is the leader, this does nothing and the leader's scan finds the change.
+            self.backups.run_now(*id).await;
+            delay = POLL_INTERVAL / 4;
         }
     }
 
@@ -297,16 +180,12 @@ impl Upkeep {
     /// The store's.
     pub async fn measure(&self) -> Result<(), StoreError> {
         let (store, policy) = (&self.parts.store, &self.parts.policy);
-        let mut after = None;
+        let (mut after, mut failures) = (None, Failures::default());
         loop {
             let page = store.carry_spaces_to_measure(policy.quota, after, PAGE);
             let (carry_spaces, last) = page.await?;
             for carry_space in carry_spaces {
-                let (_, room) = room_of(&**store, policy, &carry_space).await?;
-                let waiting: Vec<_> = room.waiting.iter().map(|(space, _)| *space).collect();
-                let fullness = room.fullness();
-                let written = store.write_room(&carry_space, &waiting, &room.frozen, fullness);
-                written.await?;
+                failures.defer(self.measure_one(carry_space).await)?;
             }
             if last.is_none() {
                 break;
@@ -314,29 +193,53 @@ impl Upkeep {
             after = last;
         }
         (self.parts.spaces_changed)().await;
+        failures.into_result()
+    }
+
+    async fn measure_one(&self, carry_space: ContentId) -> Result<(), StoreError> {
+        let (store, policy) = (&self.parts.store, &self.parts.policy);
+        let (_, room) = room_of(&**store, policy, &carry_space).await?;
+        let waiting: Vec<_> = room.waiting.iter().map(|(space, _)| *space).collect();
+        let fullness = room.fullness();
+        let written = store.write_room(&carry_space, &waiting, &room.frozen, fullness);
+        written.await?;
         Ok(())
     }
 }
 
-/// When each thing is due.
-struct Next {
-    document: Instant,
-    sweep: Instant,
-    measure: Instant,
-}
+/// Defers one item's error to the end of a scan, so that it does not block the items after it.
+#[derive(Default)]
+struct Failures(Option<StoreError>);
 
-impl Next {
-    fn first(&self) -> Instant {
-        self.document.min(self.sweep).min(self.measure)
+impl Failures {
+    /// Returns only an outage at once, since that would fail every item.
+    fn defer(&mut self, result: Result<(), StoreError>) -> Result<(), StoreError> {
+        if let Err(StoreError::Unavailable(_)) = result {
+            return result;
+        }
+        self.0 = self.0.take().or(result.err());
+        Ok(())
+    }
+
+    fn into_result(self) -> Result<(), StoreError> {
+        self.0.map_or(Ok(()), Err)
     }
 }
 
-fn nonce() -> Option<[u8; 12]> {
-    let mut nonce = [0; 12];
-    getrandom::fill(&mut nonce).ok()?;
-    Some(nonce)
+async fn run_sweep(upkeep: Arc<Upkeep>, (): ()) -> Result<Next, Error> {
+    if !(upkeep.parts.is_in_charge)() {
+        return Ok(Next::After(POLL_INTERVAL));
+    }
+    Ok(Next::After(match upkeep.sweep().await?.ran {
+        true => SWEEP_EVERY,
+        false => BLOCKED_INTERVAL,
+    }))
 }
 
-fn no_randomness() -> FlushError {
-    StoreError::Unavailable("the system gave no random bytes".to_owned()).into()
+async fn run_quota_scan(upkeep: Arc<Upkeep>, (): ()) -> Result<Next, Error> {
+    if !(upkeep.parts.is_in_charge)() {
+        return Ok(Next::After(POLL_INTERVAL));
+    }
+    upkeep.measure().await?;
+    Ok(Next::After(MEASURE_EVERY))
 }

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use anyhow::Context;
+use backon::{BackoffBuilder, ExponentialBuilder};
 use minca_record::did::Did;
 use tokio::time::Instant;
 
@@ -112,12 +113,13 @@ async fn connect_once_held(
     patience: Duration,
 ) -> anyhow::Result<Connection> {
     let deadline = Instant::now() + patience;
-    let mut wait = FIRST_LOOK;
+    let backoff = ExponentialBuilder::new().with_min_delay(FIRST_LOOK);
+    let mut delays = backoff.without_max_times().build();
     loop {
+        let wait = delays.next().unwrap_or(patience);
         match connect(folder, entry, node, replica).await {
             Err(error) if is_not_let_in(&error) && Instant::now() + wait < deadline => {
                 tokio::time::sleep(wait).await;
-                wait *= 2;
             }
             other => return other,
         }

@@ -12,8 +12,8 @@ use minca_sync::shallow::Depth;
 
 use super::{Answer, Around, Step, StoreAround};
 use crate::{
-    BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, Holder, KeptFile, Lease,
-    LostSpace, NewSpace, Replacement, SegmentKey, SegmentRow, Shard, SpaceBatch, Store,
+    Backlog, BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, Holder, KeptFile,
+    Lease, LostSpace, NewSpace, Replacement, SegmentKey, SegmentRow, Shard, SpaceBatch, Store,
     StoreWriter, TakeLease, Tally, UnlistedSpace,
 };
 
@@ -166,6 +166,11 @@ impl<A: Around> Store for StoreAround<A> {
         self.around.around(Step::read("spaces_to_list"), step).await
     }
 
+    async fn unlisted(&self, space: &ContentId) -> Answer<Option<UnlistedSpace>> {
+        let step = self.store.unlisted(space);
+        self.around.around(Step::read("unlisted"), step).await
+    }
+
     async fn mark_listed(&self, lease: &Lease, space: &ContentId, revision: u64) -> Answer<()> {
         let step = self.store.mark_listed(lease, space, revision);
         self.around.around(Step::space("mark_listed"), step).await
@@ -187,6 +192,11 @@ impl<A: Around> Store for StoreAround<A> {
     async fn unsegmented(&self, space: &ContentId, max_bytes: usize) -> Answer<Vec<StoredVersion>> {
         let step = self.store.unsegmented(space, max_bytes);
         self.around.around(Step::read("unsegmented"), step).await
+    }
+
+    async fn backlog(&self, space: &ContentId) -> Answer<Option<Backlog>> {
+        let step = self.store.backlog(space);
+        self.around.around(Step::read("backlog"), step).await
     }
 
     async fn store_writer(

@@ -2,6 +2,7 @@
 
 use minca_record::content_id::ContentId;
 use sqlx::Row;
+use sqlx::postgres::PgRow;
 
 use super::error::failed;
 use super::lease::{begin_for_space, to_number};
@@ -10,13 +11,22 @@ use super::spaces::carried_space;
 use crate::codec::{to_integer, to_limit};
 use crate::{Lease, Shard, StoreError, UnlistedSpace};
 
+macro_rules! select_rows {
+    ($filter:literal) => {
+        concat!(
+            "SELECT s.id, c.bytes, s.read_key, s.revision, s.bytes, s.versions,
+                s.file_bytes, s.by_operator, s.carried OR s.deleting_since IS NULL
+                    AND (s.by_operator OR s.is_carry_space
+                        OR EXISTS (SELECT FROM passes p WHERE p.space = s.id AND NOT p.waits))
+            FROM spaces s JOIN constitutions c USING (space) ",
+            $filter
+        )
+    };
+}
+
 /// Off an index of those there are: none, in ordinary times.
-const SPACES_TO_LIST: &str = "SELECT s.id, c.bytes, s.read_key, s.revision, s.bytes, s.versions,
-        s.file_bytes, s.by_operator, s.carried OR s.deleting_since IS NULL
-            AND (s.by_operator OR s.is_carry_space
-                OR EXISTS (SELECT FROM passes p WHERE p.space = s.id AND NOT p.waits))
-    FROM spaces s JOIN constitutions c USING (space)
-    WHERE s.shard = $1 AND s.listed <> s.revision ORDER BY s.space LIMIT $2";
+const SPACES_TO_LIST: &str =
+    select_rows!("WHERE s.shard = $1 AND s.listed <> s.revision ORDER BY s.space LIMIT $2");
 
 pub(super) async fn spaces_to_list(
     pool: &Pool,
@@ -31,13 +41,28 @@ pub(super) async fn spaces_to_list(
         .await
         .map_err(failed)?;
     connection.done();
-    let rows = rows.iter().map(|row| {
-        Ok(UnlistedSpace {
-            row: carried_space(row)?,
-            is_held: row.try_get(8).map_err(failed)?,
-        })
-    });
-    rows.collect()
+    rows.iter().map(unlisted_space).collect()
+}
+
+pub(super) async fn unlisted(
+    pool: &Pool,
+    space: &ContentId,
+) -> Result<Option<UnlistedSpace>, StoreError> {
+    let mut connection = pool.get().await?;
+    let row = sqlx::query(select_rows!("WHERE s.id = $1 AND s.listed <> s.revision"))
+        .bind(space.digest().as_slice())
+        .fetch_optional(&mut *connection)
+        .await
+        .map_err(failed)?;
+    connection.done();
+    row.as_ref().map(unlisted_space).transpose()
+}
+
+fn unlisted_space(row: &PgRow) -> Result<UnlistedSpace, StoreError> {
+    Ok(UnlistedSpace {
+        row: carried_space(row)?,
+        is_held: row.try_get(8).map_err(failed)?,
+    })
 }
 
 pub(super) async fn mark_listed(

@@ -53,9 +53,9 @@ use tokio::time::timeout;
 
 use crate::failure::unavailable;
 use crate::{
-    BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, Holder, KeptFile, Lease,
-    LostSpace, NewSpace, Replacement, SegmentKey, SegmentRow, Shard, SpaceBatch, Store, StoreError,
-    StoreWriter, TakeLease, Tally, UnlistedSpace,
+    Backlog, BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, Holder, KeptFile,
+    Lease, LostSpace, NewSpace, Replacement, SegmentKey, SegmentRow, Shard, SpaceBatch, Store,
+    StoreError, StoreWriter, TakeLease, Tally, UnlistedSpace,
 };
 
 pub use connect::has_password;
@@ -243,6 +243,10 @@ impl Store for PostgresStore {
             .await
     }
 
+    async fn unlisted(&self, space: &ContentId) -> Result<Option<UnlistedSpace>, StoreError> {
+        self.within(listing::unlisted(&self.pool, space)).await
+    }
+
     async fn mark_listed(
         &self,
         lease: &Lease,
@@ -274,6 +278,10 @@ impl Store for PostgresStore {
     ) -> Result<Vec<StoredVersion>, StoreError> {
         self.within(segments::unsegmented(&self.pool, space, max_bytes))
             .await
+    }
+
+    async fn backlog(&self, space: &ContentId) -> Result<Option<Backlog>, StoreError> {
+        self.within(segments::backlog(&self.pool, space)).await
     }
 
     async fn store_writer(

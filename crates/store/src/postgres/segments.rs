@@ -12,7 +12,9 @@ use super::read::{digests, stored_version};
 use super::spaces::of_shard;
 use crate::codec::{count, id, to_integer, to_limit, writer_id};
 use crate::failure::corrupt;
-use crate::{Lease, SEGMENTS_TO_COMPACT, SegmentKey, SegmentRow, Shard, StoreError, StoreWriter};
+use crate::{
+    Backlog, Lease, SEGMENTS_TO_COMPACT, SegmentKey, SegmentRow, Shard, StoreError, StoreWriter,
+};
 
 /// A segment's writer, counter, name, length and ids.
 type SegmentColumns = (Vec<u8>, i64, String, i64, Vec<u8>);
@@ -96,6 +98,27 @@ pub(super) async fn unsegmented(
             return Ok(found);
         }
     }
+}
+
+const BACKLOG: &str = "SELECT v.no,
+        (SELECT version FROM to_segment WHERE space = s.space
+            AND (s.to_restore IS NULL OR NOT in_bucket) ORDER BY version DESC LIMIT 1),
+        (octet_length(v.envelope) + coalesce(octet_length(v.body), 0))::bigint
+    FROM spaces s CROSS JOIN LATERAL
+        (SELECT version FROM to_segment WHERE space = s.space
+            AND (s.to_restore IS NULL OR NOT in_bucket) ORDER BY version LIMIT 1) t
+    JOIN versions v ON v.space = s.space AND v.no = t.version
+    WHERE s.id = $1";
+
+pub(super) async fn backlog(pool: &Pool, space: &ContentId) -> Result<Option<Backlog>, StoreError> {
+    let mut connection = pool.get().await?;
+    let row = sqlx::query_as(BACKLOG)
+        .bind(space.digest().as_slice())
+        .fetch_optional(&mut *connection)
+        .await
+        .map_err(failed)?;
+    connection.done();
+    row.map(Backlog::from_row).transpose()
 }
 
 pub(super) async fn store_writer(

@@ -1,6 +1,7 @@
 //! Which spaces' records the bucket is to have anew (08 §14.1).
 
 use minca_record::content_id::ContentId;
+use sqlx::sqlite::SqliteRow;
 use sqlx::{Row, SqlitePool};
 
 use super::error::failed;
@@ -9,12 +10,18 @@ use super::spaces::carried_space;
 use crate::codec::{to_integer, to_limit};
 use crate::{Lease, Shard, StoreError, UnlistedSpace};
 
+macro_rules! select_rows {
+    ($filter:literal) => {
+        concat!("SELECT id, constitution, read_key, revision, bytes, versions, file_bytes, by_operator,
+                carried OR deleting_since IS NULL AND (by_operator OR is_carry_space
+                    OR EXISTS (SELECT 1 FROM passes p WHERE p.space = spaces.id AND p.waits = 0))
+            FROM spaces ", $filter)
+    };
+}
+
 /// Off an index of those there are: none, in ordinary times.
 pub(super) const SPACES_TO_LIST: &str =
-    "SELECT id, constitution, read_key, revision, bytes, versions, file_bytes, by_operator,
-        carried OR deleting_since IS NULL AND (by_operator OR is_carry_space
-            OR EXISTS (SELECT 1 FROM passes p WHERE p.space = spaces.id AND p.waits = 0))
-    FROM spaces WHERE shard = ?1 AND listed <> revision ORDER BY space LIMIT ?2";
+    select_rows!("WHERE shard = ?1 AND listed <> revision ORDER BY space LIMIT ?2");
 
 pub(super) async fn spaces_to_list(
     readers: &SqlitePool,
@@ -27,13 +34,26 @@ pub(super) async fn spaces_to_list(
         .fetch_all(readers)
         .await
         .map_err(failed)?;
-    let rows = rows.iter().map(|row| {
-        Ok(UnlistedSpace {
-            row: carried_space(row)?,
-            is_held: row.try_get(8).map_err(failed)?,
-        })
-    });
-    rows.collect()
+    rows.iter().map(unlisted_space).collect()
+}
+
+pub(super) async fn unlisted(
+    readers: &SqlitePool,
+    space: &ContentId,
+) -> Result<Option<UnlistedSpace>, StoreError> {
+    let row = sqlx::query(select_rows!("WHERE id = ?1 AND listed <> revision"))
+        .bind(space.digest().as_slice())
+        .fetch_optional(readers)
+        .await
+        .map_err(failed)?;
+    row.as_ref().map(unlisted_space).transpose()
+}
+
+fn unlisted_space(row: &SqliteRow) -> Result<UnlistedSpace, StoreError> {
+    Ok(UnlistedSpace {
+        row: carried_space(row)?,
+        is_held: row.try_get(8).map_err(failed)?,
+    })
 }
 
 pub(super) async fn mark_listed(

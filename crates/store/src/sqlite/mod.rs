@@ -52,9 +52,9 @@ use minca_sync::shallow::Depth;
 use sqlx::SqlitePool;
 
 use crate::{
-    BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, Holder, KeptFile, Lease,
-    LostSpace, NewSpace, Replacement, RollbackDetector, SegmentKey, SegmentRow, Shard, SpaceBatch,
-    Store, StoreError, StoreWriter, TakeLease, Tally, UnlistedSpace,
+    Backlog, BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, Holder, KeptFile,
+    Lease, LostSpace, NewSpace, Replacement, RollbackDetector, SegmentKey, SegmentRow, Shard,
+    SpaceBatch, Store, StoreError, StoreWriter, TakeLease, Tally, UnlistedSpace,
 };
 
 pub use open::{OpenError, lock_folder};
@@ -205,6 +205,10 @@ impl Store for SqliteStore {
         listing::spaces_to_list(&self.readers, shard, limit).await
     }
 
+    async fn unlisted(&self, space: &ContentId) -> Result<Option<UnlistedSpace>, StoreError> {
+        listing::unlisted(&self.readers, space).await
+    }
+
     async fn mark_listed(
         &self,
         lease: &Lease,
@@ -232,6 +236,10 @@ impl Store for SqliteStore {
         max_bytes: usize,
     ) -> Result<Vec<StoredVersion>, StoreError> {
         segments::unsegmented(&self.readers, space, max_bytes).await
+    }
+
+    async fn backlog(&self, space: &ContentId) -> Result<Option<Backlog>, StoreError> {
+        segments::backlog(&self.readers, space).await
     }
 
     async fn store_writer(

@@ -12,7 +12,9 @@ use super::read::Taken;
 use super::spaces::of_shard;
 use crate::codec::{count, id, to_integer, writer_id};
 use crate::failure::corrupt;
-use crate::{Lease, SEGMENTS_TO_COMPACT, SegmentKey, SegmentRow, Shard, StoreError, StoreWriter};
+use crate::{
+    Backlog, Lease, SEGMENTS_TO_COMPACT, SegmentKey, SegmentRow, Shard, StoreError, StoreWriter,
+};
 
 /// A segment's writer, counter, name, length and ids.
 type SegmentColumns = (Vec<u8>, i64, String, i64, Vec<u8>);
@@ -52,6 +54,27 @@ pub(super) async fn unsegmented(
     let mut taken = Taken::of_at_most(max_bytes);
     taken.take(rows).await?;
     Ok(taken.versions)
+}
+
+const BACKLOG: &str = "SELECT v.no,
+        (SELECT version FROM to_segment WHERE space = s.space
+            AND (s.to_restore IS NULL OR in_bucket = 0) ORDER BY version DESC LIMIT 1),
+        (octet_length(v.envelope) + coalesce(octet_length(v.body), 0))
+    FROM spaces s CROSS JOIN versions v ON v.no =
+        (SELECT version FROM to_segment WHERE space = s.space
+            AND (s.to_restore IS NULL OR in_bucket = 0) ORDER BY version LIMIT 1)
+    WHERE s.id = ?1";
+
+pub(super) async fn backlog(
+    readers: &SqlitePool,
+    space: &ContentId,
+) -> Result<Option<Backlog>, StoreError> {
+    let row = sqlx::query_as(BACKLOG)
+        .bind(space.digest().as_slice())
+        .fetch_optional(readers)
+        .await
+        .map_err(failed)?;
+    row.map(Backlog::from_row).transpose()
 }
 
 pub(super) async fn store_writer(

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use backon::Retryable;
 use bucket::{Bucket, BucketError, FILE_PART, FilePlace, FlushError, store_writer};
 use bytes::Bytes;
 use engine::{FileKept, StoreFailure};
@@ -15,19 +16,12 @@ use minca_record::content_id::ContentId;
 use minca_record::files::{ChunkList, NamedFile};
 use store::{FileUpload, Lease, Store, StoreError};
 use tokio::sync::Mutex;
-use tokio::time::{Duration, sleep};
+use tokio::time::Duration;
 
 use crate::committer::failure_of;
 use crate::files::SmallFiles;
-use crate::flush::{fresh_id, seconds_since_1970};
 use crate::shared::Shared;
-
-/// What the bucket doesn't take is offered again after so long: what was fetched is still here.
-const OFFERED_AGAIN: [Duration; 3] = [
-    Duration::from_secs(1),
-    Duration::from_secs(4),
-    Duration::from_secs(16),
-];
+use crate::system::{fresh_id, seconds_since_1970};
 
 /// The uploads of a space that are under way here, each begun once for all of its parts.
 #[derive(Debug, Default)]
@@ -117,25 +111,27 @@ impl Keeping {
         self.insist(&Put::Together).await
     }
 
-    /// Puts something in the bucket, and again where that isn't there for a moment.
+    /// Uploads with a few retries, since giving up means fetching the bytes from the peer again.
     async fn insist(&self, what: &Put) -> Result<FileKept, StoreFailure> {
-        let mut waits = OFFERED_AGAIN.into_iter();
-        loop {
-            let kept = match what {
+        let put = || async move {
+            match what {
                 Put::Whole(pieces) => self.put_whole(pieces).await,
                 Put::Part(index, pieces) => self.put_part(*index, pieces).await,
                 Put::Together => self.put_together().await,
-            };
-            let error = match kept {
-                Ok(kept) => return Ok(kept),
-                Err(KeepError::Store(error)) => return Err(failure_of(&error)),
-                Err(error) => error,
-            };
-            let Some(wait) = waits.next() else {
-                tracing::warn!(%error, "the bucket doesn't take a file, which waits");
-                return Err(StoreFailure::Unavailable);
-            };
-            sleep(wait).await;
+            }
+        };
+        let backoff = jobs::backoff(Duration::from_secs(1), Duration::from_secs(8));
+        let put = put.retry(backoff.with_max_times(4));
+        match put
+            .when(|error| !matches!(error, KeepError::Store(_)))
+            .await
+        {
+            Ok(kept) => Ok(kept),
+            Err(KeepError::Store(error)) => Err(failure_of(&error)),
+            Err(error) => {
+                tracing::warn!(%error, "file upload to the bucket failed; it will be fetched again");
+                Err(StoreFailure::Unavailable)
+            }
         }
     }
 
@@ -270,7 +266,7 @@ impl Keeping {
     }
 
     async fn writer(&self) -> Result<[u8; 16], KeepError> {
-        let fresh = fresh_id().ok_or(KeepError::NoRandomness)?;
+        let fresh = fresh_id().map_err(|_| KeepError::NoRandomness)?;
         let (store, bucket) = (self.store(), self.bucket());
         let now = seconds_since_1970();
         Ok(store_writer(store, bucket, &self.lease, &self.space, fresh, now).await?)

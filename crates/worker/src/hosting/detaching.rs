@@ -7,7 +7,7 @@ use minca_record::did::Did;
 use store::{StoreError, SubscriptionChange, Written};
 
 use super::Carrying;
-use crate::flush::seconds_since_1970;
+use crate::system::seconds_since_1970;
 
 /// Takes the carry space that `account` closed from these subscriptions, which stay paid.
 ///
@@ -41,6 +41,6 @@ pub(super) async fn detach_closed(
             };
         }
     }
-    carrying.hosting.changed.notify_one();
+    carrying.hosting.changed.trigger(());
     Ok(())
 }

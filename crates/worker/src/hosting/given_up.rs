@@ -5,7 +5,7 @@ use minca_record::content_id::ContentId;
 use store::{Lease, StoreError};
 
 use super::Carrying;
-use crate::flush::seconds_since_1970;
+use crate::system::seconds_since_1970;
 
 /// The time by which it is told what is given up; `None` where nobody can tell yet what is asked for.
 async fn time_to_give_up(carrying: &Carrying) -> Result<Option<u64>, StoreError> {

@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use minca_record::content_id::ContentId;
 use store::StoreError;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use super::Carrying;
 use crate::router::Order;
@@ -21,7 +21,6 @@ const AT_ONCE: usize = 1_000;
 pub(crate) async fn let_go_changed(
     shared: &Shared,
     carrying: &Carrying,
-    orders: &mpsc::Sender<Order>,
     spaces: &[ContentId],
 ) -> Result<(), StoreError> {
     for some in shared.open_spaces.among(spaces).chunks(AT_ONCE) {
@@ -35,7 +34,7 @@ pub(crate) async fn let_go_changed(
             let (done, gone) = oneshot::channel();
             let who = LetGo::UnlessHeldAs(now);
             // The router may be gone, and everyone with it.
-            let _ = orders.send(Order::LetGo { space, who, done }).await;
+            let _ = shared.orders.send(Order::LetGo { space, who, done }).await;
             if now.is_none() {
                 leaving.push(gone);
             }

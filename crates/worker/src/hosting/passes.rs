@@ -7,7 +7,7 @@
 //! the commit ([`PassReader::apply_pending`]). The background task applies the rest: those left by a
 //! crash or added by an attach.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use engine::rows::OpenedSpace;
@@ -15,15 +15,15 @@ use hosting::reasons::End;
 use hosting::subscription::{Carry, Subscription};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use store::{AskedSpace, ChangedPass, Lease, NewSpace, Shard, StoreError};
+use store::{AskedSpace, ChangedPass, Lease, NewSpace, StoreError};
 use tokio::sync::Mutex;
 
 use super::Carrying;
 use super::detaching::detach_closed;
 use super::reader::{OpenedCarrySpace, Readers, Says, readers};
 use super::room::Carried;
-use crate::flush::seconds_since_1970;
 use crate::shared::Shared;
+use crate::system::seconds_since_1970;
 
 /// Passes looked up at once, and bytes of their versions.
 const AT_ONCE: usize = 256;
@@ -52,23 +52,9 @@ impl CarryLocks {
 
 /// Reads changed passes and applies them to the store.
 #[derive(Clone)]
-pub(super) struct PassReader {
+pub(crate) struct PassReader {
     shared: Arc<Shared>,
     carrying: Arc<Carrying>,
-}
-
-/// The background task's progress through the changed passes of its shards.
-pub(super) struct ShardScan {
-    reader: PassReader,
-    /// Of shards that aren't read to the end.
-    left: HashMap<Shard, Left>,
-}
-
-/// What could not be followed of a shard's notes, and is passed over until the rest is read.
-#[derive(Default)]
-struct Left {
-    versions: HashSet<ContentId>,
-    failed: Option<StoreError>,
 }
 
 /// A carry space whose passes are being read.
@@ -85,58 +71,8 @@ struct Reading<'a> {
 /// Whether all that was noted was followed. What wasn't stays noted.
 type IsDone = bool;
 
-impl ShardScan {
-    pub(super) fn new(reader: PassReader) -> ShardScan {
-        ShardScan {
-            reader,
-            left: HashMap::new(),
-        }
-    }
-
-    /// Has what could not be followed of a shard tried again.
-    pub(super) fn begin_anew(&mut self, shard: Shard) {
-        self.left.remove(&shard);
-    }
-
-    /// Reads some of what is noted of a shard's carry spaces, the longest ago first. True once that was
-    /// all: in between others have their turn, however much somebody writes.
-    ///
-    /// # Errors
-    /// The store's. What one carry space fails at holds up no other.
-    pub(super) async fn read_some(&mut self, shard: Shard) -> Result<IsDone, StoreError> {
-        let PassReader { shared, carrying } = &self.reader;
-        let Some(lease) = shared.held.borrow().lease_of(shard) else {
-            // Whoever comes to hold it reads them.
-            self.left.remove(&shard);
-            return Ok(true);
-        };
-        let mut left = self.left.remove(&shard).unwrap_or_default();
-        let store = &carrying.hosting.store;
-        let page = store.changed_passes(shard, AT_ONCE + left.versions.len());
-        let mut page = carrying.read(page).await?;
-        page.retain(|changed| !left.versions.contains(&changed.version));
-        if page.is_empty() {
-            return left.failed.map_or(Ok(true), Err);
-        }
-        let mut by_space: BTreeMap<ContentId, Vec<ChangedPass>> = BTreeMap::new();
-        for changed in page {
-            let of_space = by_space.entry(changed.carry_space).or_default();
-            of_space.push(changed);
-        }
-        for (carry_space, changed) in by_space {
-            let read = self.reader.apply_page(&lease, carry_space).await;
-            if !matches!(read, Ok(true)) {
-                left.versions.extend(changed.iter().map(|it| it.version));
-            }
-            left.failed = read.err().or(left.failed);
-        }
-        self.left.insert(shard, left);
-        Ok(false)
-    }
-}
-
 impl PassReader {
-    pub(super) fn new(shared: &Arc<Shared>, carrying: &Arc<Carrying>) -> PassReader {
+    pub(crate) fn new(shared: &Arc<Shared>, carrying: &Arc<Carrying>) -> PassReader {
         PassReader {
             shared: Arc::clone(shared),
             carrying: Arc::clone(carrying),
@@ -158,7 +94,11 @@ impl PassReader {
 
     /// Applies the oldest changed passes of a carry space. False if there were none, or some could not
     /// be applied.
-    async fn apply_page(&self, lease: &Lease, carry_space: ContentId) -> Result<bool, StoreError> {
+    pub(crate) async fn apply_page(
+        &self,
+        lease: &Lease,
+        carry_space: ContentId,
+    ) -> Result<bool, StoreError> {
         // Read under the lock, or a stale page could overwrite a newer pass.
         let mut cache = self.carrying.locks.of(&carry_space).lock().await;
         let store = &self.carrying.hosting.store;
@@ -188,11 +128,11 @@ impl PassReader {
             .follow_all(&mut reading, opened, readers, &changed)
             .await;
         // However far that came.
-        let touched: Vec<ContentId> = reading.touched.into_iter().collect();
-        let shards = touched.iter().map(|it| self.shared.store.shard_of(it));
-        self.shared.due.rows_changed(shards);
-        self.carrying
-            .spaces_changed(self.shared.open_spaces.among(&touched));
+        let queues = &self.shared.queues;
+        for space in reading.touched {
+            queues.metadata.scan(self.shared.store.shard_of(&space));
+            queues.disconnect.trigger(Some(space));
+        }
         read
     }
 

@@ -284,7 +284,7 @@ impl Feed {
         let filled: Vec<ContentId> = filled.map(|(id, _)| *id).collect();
         if !filled.is_empty() {
             shared.store.segment_again(lease, space, &filled).await?;
-            shared.due.committed(*space, 0);
+            shared.queues.flush.committed(*space, 0);
         }
         Ok(())
     }

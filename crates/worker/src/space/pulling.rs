@@ -43,7 +43,7 @@ async fn pull_all(feed: &Feed) -> Result<(), FlushError> {
     let gone: HashSet<SegmentKey> = gone.collect();
     if !gone.is_empty() {
         forget_missing_segments(&*shared.store, &shared.bucket, &feed.lease, space, gone).await?;
-        shared.due.committed(*space, 0);
+        shared.queues.flush.committed(*space, 0);
     }
     // A store writer has one segment under a counter. If not, its first to be read is that one.
     known.retain(|segment| there.contains(segment));
@@ -78,7 +78,7 @@ async fn pull_segment(feed: &Feed, segment: &ListedSegment) -> Result<&'static s
         Err(BucketError::BadSegment | BucketError::NotFound) => return Ok("damaged"),
         Err(error) => return Err(error.into()),
     };
-    let _pulled = shared.due.pulling(*space);
+    let _pulled = shared.queues.flush.pulling(*space);
     let kept = match feed.take_in(read_segment(&bytes)).await? {
         Some(kept) if kept.missing.is_empty() => kept,
         _ => return Ok("waits"),

@@ -26,7 +26,7 @@ use tokio::time::{Duration, Instant};
 use super::from_bucket::{Feed, Kept, News};
 use super::{Input, Next, SpaceTask, say, sleep_until};
 use crate::connection::Proven;
-use crate::flush::seconds_since_1970;
+use crate::system::seconds_since_1970;
 
 /// Whoever wants in while the access history takes longer is told to dial again (08 §15).
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -119,7 +119,7 @@ async fn read_all_back(feed: &Feed, lacks: Part) -> Result<(), NotReadBack> {
     adopt_files(store, &shared.bucket, &feed.lease, space, now).await?;
     store.mark_restored(&feed.lease, space).await?;
     // Versions that no segment holds as they are stored now, if any.
-    shared.due.committed(*space, 0);
+    shared.queues.flush.committed(*space, 0);
     Ok(())
 }
 

@@ -40,7 +40,7 @@ async fn a_bucket_that_takes_nothing_falls_behind_and_devices_write_on() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     eventually!(bound.get() > 0);
-    eventually_eq!(host.metrics.flush_failing.get(), 1);
+    eventually_eq!(host.metrics.jobs.failing("flush"), 1);
     assert_eq!(host.segments(), 0);
 
     vendor.behave();

@@ -10,6 +10,7 @@ mod at_rest;
 mod behind;
 mod files;
 mod hosting;
+mod job_isolation;
 mod listing;
 mod memory;
 mod pausing;

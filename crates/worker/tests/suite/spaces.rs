@@ -310,7 +310,7 @@ async fn a_bucket_that_fails_is_left_alone_for_a_while_whatever_is_due() {
         host.front.next_stored(1).await;
         tokio::task::yield_now().await;
     }
-    let tried = || host.metrics.flushes_failed.get();
+    let tried = || host.metrics.jobs.runs("flush", "error");
     eventually!(tried() > 0);
     for _ in 0..20 {
         tokio::time::sleep(Duration::from_millis(5)).await;

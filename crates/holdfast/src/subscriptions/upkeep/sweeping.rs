@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use store::{StoreError, SubscriptionChange, Written};
 use utoipa::ToSchema;
 
-use super::{PAGE, Upkeep};
+use super::{Failures, PAGE, Upkeep};
 
 /// What a sweep came to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -44,13 +44,14 @@ impl Upkeep {
         }
         let mut has_unexplained =
             store.has_unexplained().await? && self.has_all_subscriptions().await?;
+        let mut failures = Failures::default();
         if let Some(times) = Overdue::at(&parts.policy, now) {
             let mut last = None;
             loop {
                 let page = store.overdue_subscriptions(&times, last.as_ref(), PAGE);
                 let page = page.await?;
                 for overdue in &page {
-                    self.sweep_one(&overdue.id, now, &mut report).await?;
+                    failures.defer(self.sweep_one(&overdue.id, now, &mut report).await)?;
                 }
                 if page.len() < PAGE {
                     break;
@@ -58,7 +59,7 @@ impl Upkeep {
                 last = page.last().copied();
             }
         }
-        self.sweep_unnamed(now, &mut report).await?;
+        failures.defer(self.sweep_unnamed(now, &mut report).await)?;
         while has_unexplained {
             let delete_at = now + End::PassGone.keeps_for();
             let given_up = store.give_up_unexplained(delete_at, PAGE).await?;
@@ -68,7 +69,7 @@ impl Upkeep {
         if report.forgotten + report.detached + report.unexplained > 0 {
             (parts.spaces_changed)().await;
             // The bucket is to know it too.
-            parts.due.notify_one();
+            parts.due.trigger(());
             tracing::info!(
                 forgotten = report.forgotten,
                 detached = report.detached,
@@ -76,7 +77,7 @@ impl Upkeep {
                 "swept subscriptions"
             );
         }
-        Ok(report)
+        failures.into_result().map(|()| report)
     }
 
     /// Whether every subscription in the bucket is readable and in the database. A missing one may
@@ -107,16 +108,17 @@ impl Upkeep {
         if parts.policy.named_accounts.is_none() {
             return Ok(());
         }
+        let mut failures = Failures::default();
         let mut last: Option<SubscriptionId> = None;
         loop {
             let page = parts.store.subscriptions(last.as_ref(), PAGE).await?;
             for subscription in &page {
                 if Sweep::of(subscription, &parts.policy, now) != Sweep::Keep {
-                    self.sweep_one(&subscription.id, now, report).await?;
+                    failures.defer(self.sweep_one(&subscription.id, now, report).await)?;
                 }
             }
             if page.len() < PAGE {
-                return Ok(());
+                return failures.into_result();
             }
             last = page.last().map(|subscription| subscription.id);
         }

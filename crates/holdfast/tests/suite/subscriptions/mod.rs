@@ -1,6 +1,7 @@
 //! What devices ask about their subscriptions, over a socket, with the vectors of part 08.
 
 mod attaching;
+mod job_isolation;
 mod own;
 
 use std::net::SocketAddr;
@@ -85,7 +86,8 @@ impl Host {
             secret: BucketSecret::of_host(&seed),
             policy,
             clock,
-            due: Arc::default(),
+            due: jobs::Queue::default(),
+            metrics: jobs::JobMetrics::register(&prometheus::Registry::new()).unwrap(),
             is_in_charge: Box::new(|| true),
             has_others: false,
             spaces_changed: Box::new(|| Box::pin(async {})),

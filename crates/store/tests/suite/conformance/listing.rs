@@ -7,7 +7,12 @@ use super::model::did;
 use super::{carry, holder, lease_by, lease_for, new_space, space};
 
 async fn unlisted(store: &dyn Store, lease: &Lease) -> Vec<UnlistedSpace> {
-    store.spaces_to_list(lease.shard, 10).await.unwrap()
+    let all = store.spaces_to_list(lease.shard, 10).await.unwrap();
+    for id in [space(1), space(2)] {
+        let expected = all.iter().find(|it| it.row.space == id);
+        assert_eq!(store.unlisted(&id).await.unwrap().as_ref(), expected);
+    }
+    all
 }
 
 /// Revisions of what is to be listed, and whether it is held.

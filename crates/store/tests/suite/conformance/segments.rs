@@ -21,6 +21,13 @@ fn segment(counter: u64, versions: &[ContentId]) -> SegmentRow {
 
 async fn waiting(store: &dyn Store, space: ContentId) -> Vec<ContentId> {
     let versions = store.unsegmented(&space, usize::MAX).await.unwrap();
+    let backlog = store.backlog(&space).await.unwrap();
+    assert_eq!(backlog.is_none(), versions.is_empty());
+    if let Some(backlog) = backlog {
+        let bytes = versions[0].envelope.len() + versions[0].body.as_ref().map_or(0, Vec::len);
+        assert_eq!(backlog.first_bytes, bytes as u64);
+        assert!(backlog.last - backlog.first + 1 >= versions.len() as u64);
+    }
     versions.iter().map(|version| version.id).collect()
 }
 

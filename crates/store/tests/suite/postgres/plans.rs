@@ -93,6 +93,8 @@ async fn take_every_step(store: &dyn Store, held: ContentId, lease: &Lease, from
     store.mark_listed(lease, &held, from).await.unwrap();
     store.mark_restored(lease, &lost_id).await.unwrap();
     store.mark_proven(lease, &held, true).await.unwrap();
+    store.backlog(&held).await.unwrap();
+    store.unlisted(&held).await.unwrap();
     store.unsegmented(&held, 1_000).await.unwrap();
     store.store_writer(lease, &held, [7; 16]).await.unwrap();
     store

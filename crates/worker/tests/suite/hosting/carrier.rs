@@ -77,7 +77,7 @@ impl Carrier {
             store: Arc::clone(&store) as Arc<dyn HostingStore>,
             policy: Policy::free(None),
             others_write,
-            changed: Arc::default(),
+            changed: jobs::Queue::default(),
         });
         let stores = Stores {
             spaces: Arc::clone(&store) as Arc<dyn Store>,

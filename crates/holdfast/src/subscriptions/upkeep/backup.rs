@@ -1,0 +1,82 @@
+//! Backs up subscriptions to the bucket, each independently of the others (08 §14.2).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bucket::{delete_document, document_subscription};
+use hosting::subscription::SubscriptionId;
+use jobs::{Error, Job, Next};
+use store::StoreError;
+
+use super::{POLL_INTERVAL, Upkeep};
+
+/// Without other processes, every change triggers a scan and polling is only a fallback.
+const LOCAL_POLL_INTERVAL: Duration = Duration::from_secs(300);
+
+pub(super) fn spawn(upkeep: &Arc<Upkeep>) {
+    let (runner, scans) = (&upkeep.runner, &upkeep.parts.due);
+    let job = Job::new("subscription_backup")
+        .concurrency(4)
+        .timeout(Duration::from_secs(300));
+    runner.spawn(job, &upkeep.backups, Arc::clone(upkeep), back_up);
+    runner.spawn(
+        Job::new("subscription_scan"),
+        scans,
+        Arc::clone(upkeep),
+        scan,
+    );
+    scans.trigger(());
+}
+
+async fn scan(upkeep: Arc<Upkeep>, (): ()) -> Result<Next, Error> {
+    let parts = &upkeep.parts;
+    if !(parts.is_in_charge)() {
+        return Ok(Next::After(POLL_INTERVAL));
+    }
+    let find = |limit| async move {
+        let changed = parts.store.subscriptions_to_document(None, limit).await?;
+        let mut ids: Vec<_> = changed.into_iter().map(|it| it.id).collect();
+        let swept = parts.store.documents_to_delete(limit).await?;
+        ids.extend(swept.into_iter().map(|(id, _)| id));
+        Ok::<_, StoreError>(ids)
+    };
+    let interval = if parts.has_others {
+        POLL_INTERVAL
+    } else {
+        LOCAL_POLL_INTERVAL
+    };
+    Ok(upkeep.backups.refill(interval, find).await?)
+}
+
+/// Writes the subscription's current revision, or deletes its document if it was swept.
+async fn back_up(upkeep: Arc<Upkeep>, id: SubscriptionId) -> Result<Next, Error> {
+    let parts = &upkeep.parts;
+    let (store, bucket, secret) = (&*parts.store, &parts.bucket, &parts.secret);
+    if !(parts.is_in_charge)() {
+        // The scan finds it again if leadership returns.
+        parts.due.trigger(());
+        return Ok(Next::Done);
+    }
+    let Some(subscription) = store.subscription(&id).await? else {
+        let swept = store
+            .documents_to_delete(upkeep.backups.scan_limit())
+            .await?;
+        if let Some((_, revision)) = swept.into_iter().find(|(swept, _)| *swept == id) {
+            delete_document(store, bucket, secret, &id, revision).await?;
+        }
+        return Ok(Next::Done);
+    };
+    if store.is_documented(&id, subscription.revision).await? {
+        return Ok(Next::Done);
+    }
+    let mut nonce = [0; 12];
+    getrandom::fill(&mut nonce)?;
+    match document_subscription(store, bucket, secret, nonce, &subscription).await? {
+        true => Ok(Next::Done),
+        false => Err(
+            "the bucket has a newer revision of a subscription than the database; \
+                      run `holdfast restore --all`"
+                .into(),
+        ),
+    }
+}

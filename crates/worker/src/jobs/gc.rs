@@ -1,0 +1,150 @@
+//! Garbage collection: deletes spaces, files and collections that are no longer referenced.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bucket::{delete_dropped_files, delete_space};
+use jobs::{Error, Job, Next, Runner};
+use minca_record::content_id::ContentId;
+use store::{Lease, Shard, StoreError};
+
+use super::scan::{Found, SpaceJob};
+use super::scan_interval;
+use crate::hosting::{begin_deleting_given_up, narrow, spaces_to_narrow};
+use crate::shared::Shared;
+use crate::system::seconds_since_1970;
+
+/// Orphaned spaces marked for deletion per run.
+const EXPIRE_BATCH: usize = 64;
+
+/// How soon a deletion that a guard blocked is considered again.
+const BLOCKED_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
+    let (queues, interval) = (&shared.queues, scan_interval(shared.config.compact_after));
+    let job = |name| Job::new(name).backoff(Duration::from_secs(5), interval);
+    let (queue, spaces) = (&queues.delete_space, job("delete_space").concurrency(2));
+    queue.spawn::<SpaceDeletion>(runner, shared, spaces, "delete_space_scan", interval);
+    let (queue, files) = (&queues.delete_files, job("delete_files").concurrency(2));
+    queue.spawn::<FileDeletion>(runner, shared, files, "delete_files_scan", interval);
+    queues
+        .prune
+        .spawn::<Pruning>(runner, shared, job("prune"), "prune_scan", interval);
+    runner.spawn(job("expire"), &queues.expire, Arc::clone(shared), expire);
+}
+
+/// Whether a restore blocks deletion (08 §15), in which case the shard is scanned again soon. A
+/// restored version may reference a file that looks unreferenced now.
+async fn defer_for_restore(shared: &Shared, shard: Shard) -> Result<bool, StoreError> {
+    let is_restoring = !shared.store.spaces_to_restore(shard, 1).await?.is_empty();
+    if is_restoring {
+        shared
+            .queues
+            .delete_space
+            .scan_after(shard, BLOCKED_INTERVAL);
+        shared
+            .queues
+            .delete_files
+            .scan_after(shard, BLOCKED_INTERVAL);
+    }
+    Ok(is_restoring)
+}
+
+/// Marks orphaned spaces for deletion once their retention period is over.
+async fn expire(shared: Arc<Shared>, shard: Shard) -> Result<Next, Error> {
+    let _permit = shared.pause.permit().await;
+    let (Some(carrying), Some(lease)) = (&shared.carrying, shared.lease_of(shard)) else {
+        return Ok(Next::Done);
+    };
+    let interval = scan_interval(shared.config.compact_after);
+    let Some(marked) = begin_deleting_given_up(carrying, &lease, EXPIRE_BATCH).await? else {
+        return Ok(Next::After(interval.min(BLOCKED_INTERVAL)));
+    };
+    if marked == 0 {
+        return Ok(Next::After(interval));
+    }
+    shared.queues.delete_space.scan(shard);
+    Ok(Next::Continue)
+}
+
+/// Deletes a space that is marked for deletion from the bucket and the database.
+struct SpaceDeletion;
+
+impl SpaceJob for SpaceDeletion {
+    const IS_PAUSABLE: bool = true;
+
+    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
+        match defer_for_restore(shared, lease.shard).await? {
+            true => Ok(Vec::new()),
+            false => shared.store.spaces_to_delete(lease.shard, limit).await,
+        }
+    }
+
+    async fn run(shared: &Arc<Shared>, lease: &Lease, space: ContentId) -> Result<Next, Error> {
+        let _lock = shared.space_locks.lock(space).await;
+        let Some(_permit) = shared.pause.try_permit() else {
+            return Ok(Next::Continue);
+        };
+        let (store, bucket) = (&*shared.store, &shared.bucket);
+        let deletion = delete_space(store, bucket, lease, &space, seconds_since_1970());
+        // A large space takes too long for a pause to wait, and deletion can resume anywhere.
+        let Some(is_deleted) = shared.pause.unless_paused(deletion).await else {
+            return Ok(Next::Continue);
+        };
+        shared.metrics.deleted.inc_by(u64::from(is_deleted?));
+        Ok(Next::Done)
+    }
+}
+
+/// Deletes one batch of a space's unreferenced files.
+struct FileDeletion;
+
+impl SpaceJob for FileDeletion {
+    const IS_PAUSABLE: bool = true;
+
+    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
+        match defer_for_restore(shared, lease.shard).await? {
+            true => Ok(Vec::new()),
+            false => {
+                shared
+                    .store
+                    .spaces_with_dropped_files(lease.shard, limit)
+                    .await
+            }
+        }
+    }
+
+    async fn run(shared: &Arc<Shared>, lease: &Lease, space: ContentId) -> Result<Next, Error> {
+        let _lock = shared.space_locks.lock(space).await;
+        let Some(_permit) = shared.pause.try_permit() else {
+            return Ok(Next::Continue);
+        };
+        let has_more = delete_dropped_files(&*shared.store, &shared.bucket, lease, &space).await?;
+        Ok(if has_more { Next::Continue } else { Next::Done })
+    }
+}
+
+/// Removes one batch of application records from a space that is hosted only for `sys.*`.
+struct Pruning;
+
+impl SpaceJob for Pruning {
+    const IS_PAUSABLE: bool = true;
+
+    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
+        match &shared.carrying {
+            Some(carrying) => spaces_to_narrow(carrying, lease, limit).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    async fn run(shared: &Arc<Shared>, lease: &Lease, space: ContentId) -> Result<Next, Error> {
+        let _lock = shared.space_locks.lock(space).await;
+        let Some(_permit) = shared.pause.try_permit() else {
+            return Ok(Next::Continue);
+        };
+        match &shared.carrying {
+            Some(carrying) if !narrow(carrying, lease, &space).await? => Ok(Next::Continue),
+            _ => Ok(Next::Done),
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! Mutual exclusion between the jobs that change one space's objects in the bucket.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use minca_record::content_id::ContentId;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+/// One fair lock per space. Flush and compaction share a segment counter, and a deletion must not
+/// overlap a write. The lease excludes other processes.
+#[derive(Default)]
+pub(crate) struct SpaceLocks(parking_lot::Mutex<HashMap<ContentId, Arc<Mutex<()>>>>);
+
+impl SpaceLocks {
+    pub(super) async fn lock(&self, space: ContentId) -> OwnedMutexGuard<()> {
+        let lock = {
+            let mut locks = self.0.lock();
+            locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+            Arc::clone(locks.entry(space).or_default())
+        };
+        lock.lock_owned().await
+    }
+}

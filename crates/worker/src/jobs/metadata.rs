@@ -1,0 +1,58 @@
+//! Keeps each space's record in the bucket in step with its database row (08 §14.1).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bucket::list_space;
+use jobs::{Error, Next, Runner};
+use minca_record::content_id::ContentId;
+use store::{Lease, StoreError};
+
+use super::flush::backup_job;
+use super::scan::{Found, SpaceJob};
+use crate::shared::Shared;
+
+/// Changes trigger the job. The scan covers a write that succeeded but reported an error.
+const SCAN_INTERVAL: Duration = Duration::from_secs(300);
+
+pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
+    let (queue, job) = (
+        &shared.queues.metadata,
+        backup_job("metadata", &shared.config),
+    );
+    queue.spawn::<Metadata>(runner, shared, job, "metadata_scan", SCAN_INTERVAL);
+}
+
+struct Metadata;
+
+impl SpaceJob for Metadata {
+    const IS_PAUSABLE: bool = false;
+
+    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
+        let unlisted = shared.store.spaces_to_list(lease.shard, limit).await?;
+        Ok(unlisted.iter().map(|it| it.row.space).collect())
+    }
+
+    async fn is_needed(
+        shared: &Shared,
+        _: &Lease,
+        space: ContentId,
+        _: usize,
+    ) -> Result<bool, StoreError> {
+        Ok(shared.store.unlisted(&space).await?.is_some())
+    }
+
+    async fn run(shared: &Arc<Shared>, lease: &Lease, space: ContentId) -> Result<Next, Error> {
+        // Read under the lock, or a stale row could recreate a deleted space's record.
+        let _lock = shared.space_locks.lock(space).await;
+        let Some(unlisted) = shared.store.unlisted(&space).await? else {
+            return Ok(Next::Done);
+        };
+        // Listing clears the flag by which the hosting poll detects another process's change.
+        if shared.carrying.as_ref().is_some_and(|it| it.others_write()) {
+            shared.queues.disconnect.trigger(Some(space));
+        }
+        list_space(&*shared.store, &shared.bucket, lease, &unlisted).await?;
+        Ok(Next::Done)
+    }
+}

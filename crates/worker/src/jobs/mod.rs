@@ -1,0 +1,149 @@
+//! The worker's background jobs, for the shards it owns.
+//!
+//! The database records all pending work. Scans and local commits put it into in-memory queues keyed
+//! by space, so a slow or failing space occupies one slot of one job and nothing else.
+
+mod compact;
+mod flush;
+mod gc;
+mod hosting;
+mod lag;
+mod locks;
+mod metadata;
+mod restore;
+mod scan;
+mod scrub;
+
+use std::sync::Arc;
+
+use jobs::{Job, Queue, Runner};
+use minca_record::content_id::ContentId;
+use store::{Shard, Store};
+use tokio::time::{Duration, timeout};
+
+use crate::outage::StoreLog;
+use crate::shared::Shared;
+
+pub(crate) use flush::{FlushQueue, flush_all};
+pub(crate) use locks::SpaceLocks;
+use scan::ScanQueue;
+
+/// Keeps a delay derived from a setting of zero from causing a busy loop.
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long shutdown waits for running compaction and deletion steps before cancelling them.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+
+/// The queues through which the rest of the worker triggers jobs.
+pub(crate) struct Queues {
+    pub(crate) flush: Arc<FlushQueue>,
+    pub(crate) metadata: ScanQueue,
+    pub(crate) restore: ScanQueue,
+    pub(crate) passes: ScanQueue,
+    pub(crate) delete_space: ScanQueue,
+    /// Open spaces whose hosting state may have changed; `None` stands for all of them.
+    pub(crate) disconnect: Queue<Option<ContentId>>,
+    delete_files: ScanQueue,
+    prune: ScanQueue,
+    expire: Queue<Shard>,
+    compact: ScanQueue,
+    scrub: ScanQueue,
+}
+
+impl Queues {
+    pub(crate) fn new(flush: Arc<FlushQueue>) -> Queues {
+        Queues {
+            flush,
+            metadata: ScanQueue::default(),
+            restore: ScanQueue::default(),
+            passes: ScanQueue::default(),
+            delete_space: ScanQueue::default(),
+            disconnect: Queue::default(),
+            delete_files: ScanQueue::default(),
+            prune: ScanQueue::default(),
+            expire: Queue::default(),
+            compact: ScanQueue::default(),
+            scrub: ScanQueue::default(),
+        }
+    }
+
+    fn scan(&self, shard: Shard) {
+        self.flush.scan(shard);
+        self.metadata.scan(shard);
+        self.restore.scan(shard);
+        self.passes.scan(shard);
+        self.delete_space.scan(shard);
+        self.delete_files.scan(shard);
+        self.prune.scan(shard);
+        self.expire.trigger(shard);
+        self.compact.scan(shard);
+        self.scrub.scan(shard);
+    }
+}
+
+/// The running jobs. Dropping this cancels them.
+pub(crate) struct Jobs {
+    /// The jobs that the final flush needs.
+    backup: Runner,
+    maintenance: Runner,
+}
+
+impl Jobs {
+    /// `raw_store` is the store without the wrapper that reports to `log`.
+    pub(crate) fn start(
+        shared: &Arc<Shared>,
+        log: &Arc<StoreLog>,
+        raw_store: Arc<dyn Store>,
+    ) -> Jobs {
+        let backup = Runner::new(shared.metrics.jobs.clone());
+        flush::spawn(&backup, shared);
+        metadata::spawn(&backup, shared);
+        let maintenance = Runner::new(shared.metrics.jobs.clone());
+        compact::spawn(&maintenance, shared);
+        gc::spawn(&maintenance, shared);
+        hosting::spawn(&maintenance, shared);
+        lag::spawn(&maintenance, shared);
+        restore::spawn(&maintenance, shared);
+        scrub::spawn(&maintenance, shared);
+        let (job, context) = (Job::new("database_probe"), (Arc::clone(log), raw_store));
+        maintenance.spawn_periodic(
+            job,
+            log.probe_interval(),
+            context,
+            |(log, store)| async move {
+                log.probe(&*store).await;
+                Ok(())
+            },
+        );
+        Jobs {
+            backup,
+            maintenance,
+        }
+    }
+
+    /// Stops all jobs after one last flush. Returns whether that flush was complete.
+    pub(crate) async fn stop(&self, shared: &Shared) -> bool {
+        let _ = timeout(SHUTDOWN_GRACE, shared.pause.begin()).await;
+        self.maintenance.stop().await;
+        let is_flushed = flush_all(shared).await;
+        self.backup.stop().await;
+        is_flushed
+    }
+}
+
+/// Scans the owned shards now and whenever the leases change, until the lease manager ends. Jobs drop
+/// the work of a shard whose lease is lost or paused and rely on this to find it again.
+pub(crate) async fn scan_on_lease_change(shared: Arc<Shared>) {
+    let mut leases = shared.held.clone();
+    leases.mark_changed();
+    while leases.changed().await.is_ok() {
+        for shard in shared.shards() {
+            shared.queues.scan(shard);
+        }
+    }
+}
+
+/// How often to scan for work that becomes due after `delay`.
+fn scan_interval(delay: Duration) -> Duration {
+    (delay / 4).clamp(MIN_INTERVAL, Duration::from_secs(3_600))
+}

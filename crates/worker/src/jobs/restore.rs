@@ -1,0 +1,43 @@
+//! Restores spaces from the bucket before a peer asks for them, most recently written first.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jobs::{Error, Job, Next, Runner};
+use minca_record::content_id::ContentId;
+use store::Lease;
+use tokio::sync::oneshot;
+
+use super::scan::{Found, SpaceJob};
+use crate::router::Order;
+use crate::shared::Shared;
+
+const SCAN_INTERVAL: Duration = Duration::from_secs(300);
+
+pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
+    let (first, max) = (Duration::from_secs(15), Duration::from_secs(60));
+    let job = Job::new("restore").concurrency(8).backoff(first, max);
+    let queue = &shared.queues.restore;
+    queue.spawn::<Restore>(runner, shared, job, "restore_scan", SCAN_INTERVAL);
+}
+
+struct Restore;
+
+impl SpaceJob for Restore {
+    const IS_PAUSABLE: bool = false;
+
+    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
+        shared.store.spaces_to_restore(lease.shard, limit).await
+    }
+
+    /// The space's own task does the work, and logs the cause of a failure.
+    async fn run(shared: &Arc<Shared>, _: &Lease, space: ContentId) -> Result<Next, Error> {
+        let (done, restored) = oneshot::channel();
+        let _ = shared.orders.send(Order::ReadBack { space, done }).await;
+        // The router closes its channel at shutdown.
+        match restored.await.is_ok() || shared.orders.is_closed() {
+            true => Ok(Next::Done),
+            false => Err("a space closed before it was restored; see the preceding errors".into()),
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Verifies each space against the bucket, slowly and one at a time, and repairs damaged files.
+
+use std::sync::Arc;
+
+use bucket::{FlushError, Pace, Progress, Proof, mend_files, prove_only_files, prove_space};
+use jobs::{Error, Job, Next, Runner};
+use minca_record::content_id::ContentId;
+use store::Lease;
+use tokio::time::Duration;
+
+use super::scan::{Found, SpaceJob};
+use super::scan_interval;
+use crate::shared::Shared;
+use crate::stale_space;
+
+/// A twentieth of one processor.
+const PACE: Pace = Pace {
+    threads: 1,
+    rests: 19,
+};
+
+/// Memory that a proof takes for each version, about.
+const VERSION_BYTES: u64 = 200;
+
+/// The part of what spaces in use may take that a proof may take beside it.
+const PART_OF_MEMORY: u64 = 4;
+
+/// The outcome for a space whose files alone are proven, since its versions would take more memory than
+/// that.
+const TOO_LARGE: &str = "too_large";
+
+pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
+    let (queue, interval) = (
+        &shared.queues.scrub,
+        scan_interval(shared.config.prove_after),
+    );
+    let job = Job::new("scrub").backoff(Duration::from_secs(600), interval);
+    queue.spawn::<Scrubber>(runner, shared, job, "scrub_scan", interval);
+    let interval = interval.min(Duration::from_secs(300));
+    runner.spawn_periodic(
+        Job::new("scrub_age"),
+        interval,
+        Arc::clone(shared),
+        report_age,
+    );
+}
+
+async fn report_age(shared: Arc<Shared>) -> Result<(), Error> {
+    let mut oldest = Duration::ZERO;
+    for shard in shared.shards() {
+        for (_, age) in shared.store.spaces_to_prove(shard, 1).await? {
+            oldest = oldest.max(age);
+        }
+    }
+    shared
+        .metrics
+        .oldest_proof
+        .set(oldest.as_secs().try_into()?);
+    Ok(())
+}
+
+struct Scrubber;
+
+impl SpaceJob for Scrubber {
+    const IS_PAUSABLE: bool = true;
+
+    async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
+        let mut spaces = shared.store.spaces_to_prove(lease.shard, limit).await?;
+        spaces.retain(|(_, age)| *age >= shared.config.prove_after);
+        Ok(spaces.into_iter().map(|(space, _)| space).collect())
+    }
+
+    async fn run(shared: &Arc<Shared>, lease: &Lease, space: ContentId) -> Result<Next, Error> {
+        let Some(outcome) = shared.pause.unless_paused(outcome(shared, &space)).await else {
+            return Ok(Next::Continue);
+        };
+        let label = outcome.as_deref().unwrap_or("failed");
+        shared.metrics.proofs.with_label_values(&[label]).inc();
+        let is_intact = outcome? == "good";
+        shared.store.mark_proven(lease, &space, is_intact).await?;
+        Ok(Next::Done)
+    }
+}
+
+/// Scrubs one space and returns the metric's `outcome` label.
+async fn outcome(shared: &Shared, space: &ContentId) -> Result<&'static str, FlushError> {
+    let (store, bucket) = (&*shared.store, &shared.bucket);
+    let tally = store.tally(space).await?.unwrap_or_default();
+    let memory = shared.config.space_memory as u64 / PART_OF_MEMORY;
+    let is_too_large = tally.versions.saturating_mul(VERSION_BYTES) > memory;
+    let mut good = if is_too_large { TOO_LARGE } else { "good" };
+    let progress = Progress::default();
+    let scrub = || async {
+        match is_too_large {
+            true => prove_only_files(store, bucket, space, PACE, &progress)
+                .await
+                .map(Some),
+            false => prove_space(store, bucket, space, PACE, &progress).await,
+        }
+    };
+    let mut proof = scrub().await?;
+    if proof.as_ref().is_some_and(Proof::needs_restore) {
+        stale_space::restore(shared, *space).await?;
+        good = "mended";
+        proof = scrub().await?;
+    }
+    let is_mended =
+        |proof: &Proof| proof.differences.is_empty() && proof.left_over_files.is_empty();
+    let Some(proof) = proof.filter(|proof| !is_mended(proof)) else {
+        return Ok(good);
+    };
+    let mended = match shared.lease_for(space) {
+        Some(lease) => mend_files(store, bucket, &lease, space, &proof).await?,
+        None => 0,
+    };
+    if mended > 0 {
+        tracing::warn!(
+            files = mended,
+            "files were missing or damaged in the bucket, or not known: devices are asked for what is lacking"
+        );
+    }
+    let differences = proof.differences.len() as u64 - mended;
+    if differences == 0 {
+        return Ok(if mended > 0 { "mended" } else { good });
+    }
+    tracing::error!(
+        differences,
+        "a space is damaged in the database or in the bucket: `holdfast verify` says how"
+    );
+    Ok("differs")
+}

@@ -1,0 +1,197 @@
+//! Flushes are bounded, and one space's trouble does not reach the others.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use minca_record::content_id::ContentId;
+use minca_record::json::Object;
+use store::Store;
+use testkit::bad_vendor::{BadVendor, PutFault};
+use testkit::pen::{Draft, Pen, key, space};
+use testkit::{eventually, eventually_eq};
+use worker::WorkerConfig;
+
+use crate::support::{Front, Running, objects};
+
+const SOON: Duration = Duration::from_millis(10);
+const NEVER: Duration = Duration::from_secs(3_600);
+
+async fn start(flush_after: Duration) -> (Running, BadVendor<dyn bucket::Objects>) {
+    let config = WorkerConfig {
+        verify_threads: 1,
+        flush_after,
+        segment_bytes: 8_000,
+        compact_after: Duration::ZERO,
+        is_paused: true,
+        ..WorkerConfig::default()
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let bucket = BadVendor::without_faults(objects(&folder).await);
+    let host = Running::start_through(folder, config, "db", Arc::new(bucket.clone()));
+    (host.await, bucket)
+}
+
+/// A device connected to a space of its own.
+struct Tenant {
+    connection: u64,
+    space: ContentId,
+    pen: Pen,
+    records: usize,
+}
+
+impl Tenant {
+    async fn join(host: &mut Running, connection: u64) -> Tenant {
+        let hosted = space(&[&key(connection)], &[]);
+        host.carry(&hosted).await;
+        assert!(host.worker.flush().await);
+        host.front
+            .join(connection, hosted.id(), key(connection).did())
+            .await;
+        Tenant {
+            connection,
+            space: hosted.id(),
+            pen: Pen::new(key(connection), &hosted),
+            records: 0,
+        }
+    }
+
+    async fn write(&mut self, front: &mut Front, bytes: usize) -> Object {
+        self.records += 1;
+        let version = self
+            .pen
+            .write(&Draft::first(&self.records.to_string(), &"x".repeat(bytes)));
+        front.push(self.connection, &version).await;
+        front.next_stored(self.connection).await;
+        version
+    }
+
+    async fn unflushed(&self, store: &dyn Store) -> usize {
+        store
+            .unsegmented(&self.space, usize::MAX)
+            .await
+            .unwrap()
+            .len()
+    }
+}
+
+#[tokio::test]
+async fn a_flush_ends_although_the_space_commits_during_every_upload() {
+    let (mut host, _) = start(NEVER).await;
+    let mut busy = Tenant::join(&mut host, 1).await;
+    busy.write(&mut host.front, 1).await;
+    let gate = &host.store.around;
+    gate.segments.forget_permits(usize::MAX);
+    let commit_during_uploads = async {
+        for upload in 1..5 {
+            eventually!(gate.segments_waiting.load(Ordering::SeqCst) == 1);
+            busy.write(&mut host.front, 1).await;
+            gate.segments.add_permits(1);
+            eventually_eq!(host.metrics.segments.get(), upload);
+        }
+    };
+    tokio::select! {
+        is_flushed = host.worker.flush() => assert!(is_flushed),
+        () = commit_during_uploads => panic!("the flush chases new commits"),
+    }
+    assert_eq!(
+        (host.segments(), busy.unflushed(&*host.store).await),
+        (1, 1)
+    );
+}
+
+#[tokio::test]
+async fn a_failing_panicking_or_hanging_space_delays_no_other_and_recovers() {
+    for fault in [PutFault::Error, PutFault::Panic, PutFault::Hang] {
+        let (mut host, bucket) = start(SOON).await;
+        let mut broken = Tenant::join(&mut host, 1).await;
+        let mut healthy = Tenant::join(&mut host, 2).await;
+        bucket.break_puts(&broken.space.to_string(), fault);
+        broken.write(&mut host.front, 1).await;
+        eventually!(bucket.broken_puts() > 0);
+        healthy.write(&mut host.front, 1).await;
+        eventually_eq!(healthy.unflushed(&*host.store).await, 0);
+        assert_eq!(broken.unflushed(&*host.store).await, 1, "{fault:?}");
+        bucket.let_go();
+        eventually_eq!(broken.unflushed(&*host.store).await, 0);
+    }
+}
+
+#[tokio::test]
+async fn shutdown_flushes_the_healthy_spaces_and_reports_the_failing_one() {
+    let (mut host, bucket) = start(NEVER).await;
+    let mut broken = Tenant::join(&mut host, 1).await;
+    let mut healthy = Tenant::join(&mut host, 2).await;
+    healthy.write(&mut host.front, 1).await;
+    bucket.break_puts(&broken.space.to_string(), PutFault::Error);
+    broken.write(&mut host.front, 9_000).await;
+    eventually_eq!(host.metrics.jobs.failing("flush"), 1);
+    assert_eq!(
+        healthy.unflushed(&*host.store).await,
+        1,
+        "it is not due yet"
+    );
+    let (is_flushed, store, _folder) = host.stop().await;
+    assert!(!is_flushed);
+    assert_eq!(healthy.unflushed(&*store).await, 0);
+}
+
+#[tokio::test]
+async fn oversized_versions_upload_two_at_a_time_beside_normal_ones() {
+    let (mut host, bucket) = start(SOON).await;
+    let mut tenants = Vec::new();
+    for connection in 1..=4 {
+        tenants.push(Tenant::join(&mut host, connection).await);
+    }
+    for large in &mut tenants[..3] {
+        bucket.break_puts(&large.space.to_string(), PutFault::Hang);
+        large.write(&mut host.front, 9_000).await;
+    }
+    tenants[3].write(&mut host.front, 1).await;
+    eventually_eq!(host.segments(), 1);
+    eventually_eq!(bucket.broken_puts(), 2);
+    bucket.let_go();
+    eventually_eq!(host.segments(), 4);
+}
+
+#[tokio::test]
+async fn hanging_compaction_and_deletion_block_only_their_own_spaces() {
+    let (mut host, bucket) = start(SOON).await;
+    let mut compacted = Tenant::join(&mut host, 1).await;
+    let stuck = Tenant::join(&mut host, 2).await;
+    let mut healthy = Tenant::join(&mut host, 3).await;
+    let first = compacted.write(&mut host.front, 1).await;
+    assert!(host.worker.flush().await);
+    let edit = compacted.pen.write(&Draft::after(&first, Some("edited")));
+    host.front.push(1, &edit).await;
+    host.front.next_stored(1).await;
+    assert!(host.worker.delete(stuck.space).await.unwrap());
+    assert!(host.worker.flush().await);
+    for space in [compacted.space, stuck.space] {
+        bucket.break_puts(&space.to_string(), PutFault::Hang);
+    }
+    host.worker.go_on();
+    eventually_eq!(bucket.broken_puts(), 2);
+
+    compacted.write(&mut host.front, 1).await;
+    healthy.write(&mut host.front, 1).await;
+    eventually_eq!(healthy.unflushed(&*host.store).await, 0);
+    assert!(host.worker.delete(healthy.space).await.unwrap());
+    eventually_eq!(host.metrics.deleted.get(), 1);
+    assert_eq!(
+        bucket.broken_puts(),
+        2,
+        "a flush overlapped its space's compaction"
+    );
+    bucket.let_go();
+    eventually_eq!(compacted.unflushed(&*host.store).await, 0);
+    eventually_eq!(host.metrics.deleted.get(), 2);
+}
+
+#[tokio::test]
+async fn a_worker_reports_that_its_router_has_ended() {
+    let (host, _) = start(NEVER).await;
+    assert!(!host.worker.has_failed());
+    drop(host.front);
+    eventually!(host.worker.has_failed());
+}
