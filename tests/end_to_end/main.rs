@@ -4,7 +4,9 @@
 mod admin;
 mod blind;
 mod carried;
+mod containers;
 mod deleting;
+mod doctor;
 mod explaining;
 mod exporting;
 mod far;
@@ -22,6 +24,7 @@ mod members;
 mod operator;
 mod outages;
 mod own_spaces;
+mod ownership;
 mod postgres;
 mod readiness;
 mod refusing;

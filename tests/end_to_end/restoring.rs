@@ -1,6 +1,7 @@
 //! A host whose database is lost, and that has all of it back from its bucket.
 
 use holdfast::host::{Host, HostError, LinkKind};
+use holdfast::ownership::Mismatch;
 use holdfast::restore;
 use member::identity::Account;
 use member::replica::Replica;
@@ -106,7 +107,10 @@ async fn a_host_with_a_lost_database_refuses_to_start_until_it_is_restored() {
     kit.stop().await;
     lose_the_database(&kit);
     let refused = Box::pin(Host::start(&kit.config(), LinkKind::Channel)).await;
-    assert!(matches!(refused, Err(HostError::NeedsRestore)));
+    assert!(matches!(
+        refused,
+        Err(HostError::Mismatch(Mismatch::EmptyDatabase))
+    ));
     let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_holdfast"));
     program.args(["verify", "--data"]).arg(kit.config().data);
     let output = program.output().await.unwrap();

@@ -23,10 +23,15 @@ pub struct Process {
 impl Process {
     /// Starts one over a folder, with these flags besides.
     pub fn start(folder: &Path, flags: &[&str]) -> Process {
+        Process::spawn(holdfast(folder, "serve"), folder, flags)
+    }
+
+    /// Runs a prepared `serve` command, with its log in `folder`.
+    pub fn spawn(mut serve: Command, folder: &Path, flags: &[&str]) -> Process {
         std::fs::create_dir_all(folder).unwrap();
         let log = folder.join(LOG);
         let said = File::options().create(true).append(true).open(&log);
-        let child = holdfast(folder, "serve")
+        let child = serve
             .args(["--listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"])
             .args(flags)
             .stdout(Stdio::piped())
@@ -102,6 +107,10 @@ impl Served {
         drop(self);
     }
 
+    pub fn pid(&self) -> u32 {
+        self.process.child.id()
+    }
+
     /// Whether it ended by itself.
     pub fn has_ended(&mut self) -> bool {
         self.process.child.try_wait().unwrap().is_some()
@@ -148,4 +157,13 @@ pub fn holdfast(folder: &Path, command: &str) -> Command {
     program.args(command.split(' ')).arg("--data").arg(folder);
     program.stderr(Stdio::null());
     program
+}
+
+/// Runs a command, asserts whether it succeeds, and returns its stdout and stderr.
+#[track_caller]
+pub fn output_of(command: &mut Command, succeeds: bool) -> String {
+    let output = command.stderr(Stdio::piped()).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.success(), succeeds, "{text}");
+    text
 }

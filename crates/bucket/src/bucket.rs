@@ -246,7 +246,9 @@ impl Bucket {
         let mut objects = self.store.list(Some(&self.prefix));
         while let Some(object) = objects.next().await {
             let object = object.map_err(|error| BucketError::of(error, &self.prefix))?;
-            if !object.location.prefix_matches(&probes) {
+            if !object.location.prefix_matches(&probes)
+                && object.location != self.path(crate::OWNER_KEY)
+            {
                 return Ok(false);
             }
         }

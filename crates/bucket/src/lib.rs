@@ -21,6 +21,7 @@ mod folder;
 mod keys;
 mod multipart;
 mod objects;
+mod owner;
 mod probe;
 mod proving;
 mod reconciliation;
@@ -45,6 +46,7 @@ pub use files::{FILE_PART, FilePlace, ListedFile, adopt_files, delete_dropped_fi
 pub use flush::{FlushError, Flushed, flush_space, own_writers, store_writer};
 pub use folder::{FolderStore, KeyError, OpenFolderError};
 pub use objects::Objects;
+pub use owner::OWNER_KEY;
 pub use probe::{ProbeError, ProbeStep};
 pub use proving::{
     Difference, FileFault, Mend, Mended, Pace, Progress, Proof, SegmentFault, What, mend_files,

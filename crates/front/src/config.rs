@@ -48,11 +48,9 @@ pub struct FrontConfig {
 /// How much of anything there may be.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Connections that speak plain HTTP or haven't asked for anything yet; one more is
-    /// dropped unanswered.
+    /// Connections that speak plain HTTP or haven't asked for anything yet; one more gets `503`.
     pub http_connections: usize,
-    /// Those of one TCP address, a trusted proxy's excepted; one more is dropped
-    /// unanswered.
+    /// Those of one TCP address, a trusted proxy's excepted; one more gets `429`.
     pub http_connections_per_address: usize,
     /// Open sockets, all; over it upgrades get `503`.
     pub sockets: usize,

@@ -3,6 +3,7 @@
 use crate::address::AddressKey;
 use crate::config::{FrontConfig, HostIdentity};
 use crate::http_port::{Upgrade, routes, speak};
+use crate::listener::Rejector;
 use crate::mailbox::Order;
 use crate::metrics::FrontMetrics;
 use crate::peer::{End, Peer};
@@ -10,8 +11,9 @@ use crate::router::route;
 use crate::shared::{Phase, Shared};
 use crate::{closing, handshake, open};
 use axum::Router;
-use axum::serve::{Listener, ListenerExt};
+use axum::serve::Listener;
 use futures::FutureExt;
+use http::StatusCode;
 use link::{FrontEnd, ToWorker};
 use minca_sync::close::Close;
 use std::collections::HashSet;
@@ -20,7 +22,6 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -28,24 +29,6 @@ use tokio_util::task::TaskTracker;
 
 /// How long, once all is over, a connection that is gone still tries to say so.
 const LAST_WORDS: Duration = Duration::from_secs(1);
-
-/// Bytes the system takes of a connection before it sends them. More would go ahead of whatever
-/// is said next: of a file that is Linux's whole buffer, some megabytes.
-#[cfg(any(target_os = "linux", target_os = "android"))]
-const UNSENT: u32 = 16 << 10;
-
-/// A TCP listener whose connections send small messages at once, and soon.
-pub fn tcp(listener: TcpListener) -> impl Listener<Addr = SocketAddr> {
-    listener.tap_io(|stream| {
-        if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, "a connection keeps delaying small messages");
-        }
-        #[cfg(any(target_os = "linux", target_os = "android"))]
-        if let Err(error) = socket2::SockRef::from(&*stream).set_tcp_notsent_lowat(UNSENT) {
-            tracing::debug!(%error, "a connection lets much wait in the system");
-        }
-    })
-}
 
 /// The front-end itself; see [`Front::start`].
 pub struct Front;
@@ -163,10 +146,12 @@ async fn accept<L>(mut listener: L, shared: Arc<Shared>, router: Router, connect
 where
     L: Listener<Addr = SocketAddr>,
 {
+    let rejector = Rejector::new(shared.waits.retry_after);
     loop {
         let (io, from) = listener.accept().await;
         let Ok(permit) = Arc::clone(&shared.http_connections).try_acquire_owned() else {
             shared.metrics.limit_took_effect("http_connections");
+            rejector.reject(io, StatusCode::SERVICE_UNAVAILABLE).await;
             continue;
         };
         let is_proxy = shared
@@ -181,6 +166,7 @@ where
         let Some(counted) = shared.http_per_address.take(address, most) else {
             let limit = "http_connections_per_address";
             shared.metrics.limit_took_effect(limit);
+            rejector.reject(io, StatusCode::TOO_MANY_REQUESTS).await;
             continue;
         };
         let shared = Arc::clone(&shared);

@@ -21,6 +21,7 @@ mod front;
 mod handshake;
 mod heartbeat;
 mod http_port;
+mod listener;
 mod mailbox;
 mod memory;
 mod metrics;
@@ -37,8 +38,9 @@ mod uptake;
 
 pub use address::{AddressKey, TrustedProxy};
 pub use config::{FrontConfig, HostIdentity, Limits, Waits};
-pub use front::{Front, FrontHandle, tcp};
+pub use front::{Front, FrontHandle};
 pub use http_port::RouteLabel;
+pub use listener::tcp;
 pub use metrics::FrontMetrics;
 pub use rate::Rate;
 pub use suspended::SuspendedAddresses;

@@ -27,6 +27,8 @@ pub(crate) struct MessageMemory {
 #[derive(Debug, Default)]
 struct Inner {
     total: usize,
+    /// The part of `total` that the host frees without any action by a peer.
+    backlog: usize,
     addresses: HashMap<AddressKey, AddressUse>,
     /// The addresses with heavy sockets, by what these keep.
     heaviest: BTreeSet<(usize, AddressKey)>,
@@ -38,6 +40,7 @@ struct Inner {
 #[derive(Debug, Default)]
 struct AddressUse {
     bytes: usize,
+    backlog: usize,
     /// Sockets whose peer keeps an even part or more. Only these are ended.
     heavy: HashMap<ConnectionId, (Weight, Arc<Mailbox>)>,
     /// What the heavy ones keep: of unfinished messages, and of all else.
@@ -132,8 +135,17 @@ impl MessageMemory {
         } else {
             (inner.of(address) >= self.limit_per_address).then_some(address)
         };
+        // Backpressure interrupts honest uploads in mid-message. They resume once the backlog drains.
+        let will_drain = |of: &AddressUse| {
+            let (pinned, limit) = match inner.total >= self.limit {
+                true => (inner.total - inner.backlog, self.limit),
+                false => (of.bytes - of.backlog, self.limit_per_address),
+            };
+            of.unfinished > of.others && pinned < limit / 4 * 3
+        };
         let goes = pays
             .and_then(|pays| inner.addresses.get(&pays))
+            .filter(|of| !will_drain(of))
             .and_then(AddressUse::next_to_go);
         if let Some((connection, mailbox)) = goes {
             inner.ending = Some(connection);
@@ -156,6 +168,12 @@ impl Inner {
         self.total = (self.total + to.bytes()).saturating_sub(from.bytes());
         let of_address = self.addresses.entry(address).or_default();
         of_address.bytes = (of_address.bytes + to.bytes()).saturating_sub(from.bytes());
+        let backlog = |weight: Weight| match weight.others() < share.memory.even_part {
+            true => weight.held,
+            false => 0,
+        };
+        self.backlog = self.backlog + backlog(to) - backlog(from);
+        of_address.backlog = of_address.backlog + backlog(to) - backlog(from);
         let kept = of_address.kept();
         of_address.set_heavy(share, to);
         let keeps = of_address.kept();
@@ -382,6 +400,20 @@ mod tests {
         let told: Vec<_> = heaviest.iter().map(is_told_to_end).collect();
         assert_eq!(told, [false, true, false]);
         assert!(!is_told_to_end(&older));
+    }
+
+    #[test]
+    fn an_upload_is_paused_and_not_dropped_while_the_backlog_can_drain() {
+        // The limit of one address, then the global one.
+        for (address, backlog) in [(1, 40), (2, 80)] {
+            let memory = memory();
+            let (mut upload, mut other) = (socket(&memory, 0, 1), socket(&memory, 1, address));
+            other.set(held(backlog));
+            upload.set(unfinished(20, Instant::now()));
+            assert!(!upload.may_read() && !is_told_to_end(&upload));
+            other.set(held(0));
+            assert!(upload.may_read());
+        }
     }
 
     #[test]

@@ -14,8 +14,8 @@ use crate::admin::{CarriedView, CarryRequest};
 use crate::admin_client::{AdminClient, CallError};
 use crate::config::Config;
 use crate::database::Database;
-use crate::host::open_key;
 use crate::open_bucket::open_bucket;
+use crate::ownership::{self, Purpose};
 use crate::space_file;
 
 /// Spaces asked for at once.
@@ -145,7 +145,8 @@ async fn open(config: &Config, space: &ContentId) -> Result<(Database, Lease)> {
     let database = open_database(config).await?;
     let shard = database.store().shard_of(space);
     // A host is a host from the first space it holds, so its key is made before that.
-    open_key(config, &**database.store(), &open_bucket(config).await?).await?;
+    let bucket = open_bucket(config).await?;
+    ownership::claim(config, &database, &bucket, Purpose::Serve).await?;
     let lease = take_lease(config, &database, shard, new_holder()?).await?;
     Ok((database, lease))
 }

@@ -13,6 +13,7 @@ use store::{
 };
 
 use crate::config::{Config, StoreConfigError};
+use crate::data_folder::{self, DataFolderError};
 
 /// Why the database can't be used. Each says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +25,9 @@ pub enum DatabaseError {
         #[source]
         source: OpenError,
     },
+    /// The data folder failed its start-up checks.
+    #[error(transparent)]
+    DataFolder(#[from] DataFolderError),
     /// The settings name no database.
     #[error(transparent)]
     Settings(#[from] StoreConfigError),
@@ -61,6 +65,7 @@ impl Database {
     /// # Errors
     /// [`DatabaseError`].
     pub async fn open(config: &Config) -> Result<Database, DatabaseError> {
+        data_folder::check(config)?;
         let in_folder = |source| in_folder(config, source);
         let Some(options) = config.postgres()? else {
             let store = SqliteStore::open(&config.data).await.map_err(in_folder)?;

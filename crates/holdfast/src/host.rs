@@ -8,13 +8,11 @@ use std::time::Duration;
 
 use bucket::{Bucket, BucketError, ProbeError};
 use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity};
-use futures::StreamExt;
 use hosting::policy::Policy;
 use jobs::{Queue, Runner};
 use minca_record::did::Did;
-use minca_record::signing::SigningKey;
 use prometheus::Registry;
-use store::{Shard, Store, StoreError};
+use store::{Shard, StoreError};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -25,9 +23,10 @@ use crate::bucket_pause::is_paused;
 use crate::clock::seconds_since_1970;
 use crate::config::{Config, HostingConfigError};
 use crate::database::{Database, DatabaseError, wait_for};
-use crate::host_key::{self, HOST_DID_FACT, HostKeyError, KeptData, Made};
+use crate::host_key::{self, HostKeyError, Made};
 use crate::metrics_server::{LateRoutes, MetricsServer, NotReady, ReadyCheck, serve_until};
 use crate::open_bucket::{OpenBucketError, open_bucket};
+use crate::ownership::{self, Mismatch};
 use crate::private_file;
 use crate::subscriptions::{self, Hosting, SpacesChanged, Upkeep, UpkeepParts};
 
@@ -70,15 +69,12 @@ pub enum HostError {
     /// The settings have subscriptions on terms that no host may have.
     #[error(transparent)]
     Hosting(#[from] HostingConfigError),
-    /// The database is empty and the bucket is not.
-    #[error(
-        "the bucket lists spaces that the database does not know, and serving now would make clients \
-         drop this host: run `holdfast restore` first, or check the database and bucket settings"
-    )]
-    NeedsRestore,
     /// The check for a database rollback failed, or the recovery from one.
     #[error("the database could not be reconciled with the bucket: {0:#}")]
     Recovery(anyhow::Error),
+    /// The database and the bucket do not belong together.
+    #[error(transparent)]
+    Mismatch(#[from] Mismatch),
     /// The port can't be had.
     #[error("can't listen on {address}: {source}")]
     Listen {
@@ -166,10 +162,7 @@ impl Host {
         let admin_listener = listen(config.admin_listen).await?;
         let bucket = open_bucket(config).await?;
         bucket.probe().await?;
-        let (key, made) = open_key(config, &*store, &bucket).await?;
-        if process.is_first_use(&database).await? && lists_what_is_lost(&database, &bucket).await? {
-            return Err(HostError::NeedsRestore);
-        }
+        let (key, made) = ownership::claim(config, &database, &bucket, process.purpose()).await?;
         let did = key.did();
         let addresses = AddressList::start(Arc::clone(database.hosting())).await?;
         let addresses = Arc::new(addresses);
@@ -445,51 +438,13 @@ fn has_look(worker: &Arc<Worker>) -> SpacesChanged {
     })
 }
 
-/// The host key, checked against what is kept, and made where nothing is kept yet:
-/// never silently anew.
-///
-/// # Errors
-/// [`HostError::HostKey`], and what stands in the way of looking.
-pub async fn open_key(
-    config: &Config,
-    store: &dyn Store,
-    bucket: &Bucket,
-) -> Result<(SigningKey, Made), HostError> {
-    let did = store.host_fact(HOST_DID_FACT).await?;
-    let has_spaces = !store.carried(None, 1).await?.is_empty();
-    let kept = KeptData {
-        is_any: has_spaces || !bucket.is_empty().await?,
-        did,
-    };
-    let (key, made) = host_key::open_or_make(&config.host_key_file(), &kept, &random()?)?;
-    store
-        .keep_host_fact(HOST_DID_FACT, &key.did().to_string())
-        .await?;
-    Ok((key, made))
-}
-
-/// Whether the database holds nothing and the bucket lists what it held. One that holds
-/// anything asks the bucket for nothing here: `holdfast verify` holds the two against each
-/// other.
-async fn lists_what_is_lost(database: &Database, bucket: &Bucket) -> Result<bool, HostError> {
-    if !database.store().carried(None, 1).await?.is_empty() {
-        return Ok(false);
-    }
-    let first = bucket.carried_spaces().next().await;
-    let Some(listed) = first.transpose()? else {
-        return Ok(false);
-    };
-    // The bucket may still list a space that the database knows and no longer hosts.
-    Ok(database.hosting().why_held(&listed).await?.is_none())
-}
-
-async fn listen(address: SocketAddr) -> Result<TcpListener, HostError> {
+pub(crate) async fn listen(address: SocketAddr) -> Result<TcpListener, HostError> {
     TcpListener::bind(address)
         .await
         .map_err(|source| HostError::Listen { address, source })
 }
 
-fn random<const LENGTH: usize>() -> Result<[u8; LENGTH], getrandom::Error> {
+pub(crate) fn random<const LENGTH: usize>() -> Result<[u8; LENGTH], getrandom::Error> {
     let mut bytes = [0; LENGTH];
     getrandom::fill(&mut bytes)?;
     Ok(bytes)

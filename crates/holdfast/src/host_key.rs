@@ -4,7 +4,7 @@
 //! beside data is an error to be put right by hand, and so is a key that is not
 //! the one the data was kept under.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,10 @@ use hosting::document::BucketSecret;
 use minca_record::did::Did;
 use minca_record::signing::SigningKey;
 use minca_record::{base64url, derive};
+use rustix::fs::{Access, StatVfsMountFlags, statvfs};
+use rustix::process::{getegid, geteuid, getgroups};
 
+use crate::data_folder::{AccessError, check_access, check_writable};
 use crate::private_file;
 
 /// The name under which a store keeps the host's DID among its facts.
@@ -56,8 +59,8 @@ pub enum HostKeyError {
     },
     /// The key is not the one the database was kept under.
     #[error(
-        "the host key in {} is not the one the database was kept under. Put back the host key file that belongs to \
-         this data folder, or point `data` at the folder that belongs to this key", path.display()
+        "the host key in {} is not the one that the database or bucket belongs to: check `host-key`, \
+         `data` and the store and bucket settings", path.display()
     )]
     OtherHost {
         /// Where the key is.
@@ -65,8 +68,8 @@ pub enum HostKeyError {
     },
     /// Others could read or replace the key.
     #[error(
-        "the host key file {} has permissions {mode:04o}, expected 0600: nobody but its owner may read or write it \
-         (chmod 600)", path.display()
+        "the host key file {} has mode {mode:04o}, which gives other users access: run `chmod 600` on \
+         it, or mount it as a read-only secret", path.display()
     )]
     Permissions {
         /// Where the key is.
@@ -89,6 +92,9 @@ pub enum HostKeyError {
         /// Where the key is.
         path: PathBuf,
     },
+    /// This process may not read or create the file.
+    #[error("the host key: {0}")]
+    Access(#[from] AccessError),
     /// The file can't be read or made.
     #[error("the host key file {}: {source}", path.display())]
     Io {
@@ -109,20 +115,53 @@ pub fn open_or_make(
     kept: &KeptData,
     fresh: &[u8; SEED_BYTES],
 ) -> Result<(SigningKey, Made), HostKeyError> {
-    let (key, made) = match read(path)? {
-        Some(seed) => (key_of(&seed), Made::Before),
-        None if kept.is_any || kept.did.is_some() => {
-            return Err(HostKeyError::MissingBesideData {
-                path: path.to_owned(),
-            });
+    if let Some(key) = open(path, kept)? {
+        return Ok((key, Made::Before));
+    }
+    write(path, fresh)?;
+    // Some volumes ignore the requested mode. Fail now rather than at the next start.
+    read(path)?;
+    Ok((key_of(fresh), Made::Now))
+}
+
+/// Opens the host key without creating it. `None` means that a new host can create it.
+pub(crate) fn open(path: &Path, kept: &KeptData) -> Result<Option<SigningKey>, HostKeyError> {
+    match read(path)? {
+        Some(seed) => {
+            let key = key_of(&seed);
+            check_did(path, &key, kept)?;
+            Ok(Some(key))
         }
+        None if kept.is_any || kept.did.is_some() => Err(HostKeyError::MissingBesideData {
+            path: path.to_owned(),
+        }),
         None => {
-            write(path, fresh)?;
-            (key_of(fresh), Made::Now)
+            check_writable(path.parent().unwrap_or(path))?;
+            Ok(None)
         }
-    };
-    check_did(path, &key, kept)?;
-    Ok((key, made))
+    }
+}
+
+/// A warning if users outside this process's groups can read the key file.
+pub(crate) fn exposure_warning(path: &Path) -> Option<String> {
+    let metadata = std::fs::metadata(path).ok()?;
+    (foreign_access(&metadata) & 0o044 != 0).then(|| {
+        format!(
+            "other users can read the host key file {}: give it mode 0440 and a group of this \
+             process (in Kubernetes, `defaultMode: 0440` and `fsGroup`)",
+            path.display()
+        )
+    })
+}
+
+/// The mode bits that apply to neither the file's owner nor a group of this process.
+fn foreign_access(metadata: &Metadata) -> u32 {
+    let mut groups = getgroups().unwrap_or_default();
+    groups.push(getegid());
+    match groups.iter().any(|group| group.as_raw() == metadata.gid()) {
+        true => metadata.mode() & 0o007,
+        false => metadata.mode() & 0o077,
+    }
 }
 
 /// Opens the host key where there is one: what `holdfast key` prints the DID of.
@@ -174,6 +213,7 @@ fn read(path: &Path) -> Result<Option<[u8; SEED_BYTES]>, HostKeyError> {
         path: path.to_owned(),
         source,
     };
+    check_access(path, Access::READ_OK)?;
     // A link to the file is the operator's own choice: how secrets are mounted.
     let metadata = match std::fs::metadata(path) {
         Ok(metadata) => metadata,
@@ -188,7 +228,14 @@ fn read(path: &Path) -> Result<Option<[u8; SEED_BYTES]>, HostKeyError> {
         });
     }
     let mode = metadata.mode() & 0o7777;
-    if mode & 0o177 != 0 {
+    let is_read_only =
+        statvfs(path).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY));
+    // Kubernetes mounts secrets as 0644 by default. Only the owner could change that.
+    let forbidden = match metadata.uid() == geteuid().as_raw() {
+        true => 0o066,
+        false => 0o022,
+    };
+    if !is_read_only && foreign_access(&metadata) & forbidden != 0 {
         return Err(HostKeyError::Permissions {
             path: path.to_owned(),
             mode,
@@ -201,8 +248,7 @@ fn read(path: &Path) -> Result<Option<[u8; SEED_BYTES]>, HostKeyError> {
         Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(failed(error)),
         _ => {}
     }
-    let line = text.strip_suffix('\n').unwrap_or(&text);
-    let seed = base64url::decode_exact::<SEED_BYTES>(line);
+    let seed = base64url::decode_exact::<SEED_BYTES>(text.trim());
     let seed = seed.map_err(|_| HostKeyError::Contents {
         path: path.to_owned(),
     })?;

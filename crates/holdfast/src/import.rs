@@ -19,8 +19,8 @@ use crate::carry::{client, new_holder, open_database, take_lease};
 use crate::clock::seconds_since_1970;
 use crate::config::{Config, ConfigArgs};
 use crate::database::Database;
-use crate::host::open_key;
 use crate::open_bucket::{BesideHost, open_bucket};
+use crate::ownership::{self, Purpose};
 
 /// What to take in.
 #[derive(Clone, Debug, clap::Args)]
@@ -100,7 +100,7 @@ async fn into_stopped(
     let store = &**database.store();
     let bucket = open_bucket(config).await?;
     // A host is a host from the first space it holds, so its key is made before that.
-    open_key(config, store, &bucket).await?;
+    ownership::claim(config, database, &bucket, Purpose::Serve).await?;
     let taken = put(archive, &bucket).await?;
     let holder = new_holder()?;
     for archived in archive.spaces() {

@@ -10,11 +10,14 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use holdfast::admin::{self, CarriedView};
-use holdfast::config::{Config, ConfigArgs, Environment, HostingConfig, Loaded};
+use holdfast::config::{
+    Config, ConfigArgs, Environment, HostingConfig, LimitReport, Loaded, Resources,
+    raise_descriptor_limit,
+};
 use holdfast::host::{Failure, Host, LinkKind};
 use holdfast::{
-    bucket_check, bucket_pause, carry, database, explain, export, host_key, import, load, replay,
-    restore, telemetry, verify,
+    bucket_check, bucket_pause, carry, database, doctor, explain, export, host_key, import, load,
+    replay, restore, telemetry, verify,
 };
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -30,6 +33,8 @@ struct Cli {
 enum Command {
     /// Run the host until it is told to stop (SIGTERM, or Ctrl-C)
     Serve(ConfigArgs),
+    /// Check the configuration, key, database, bucket, clock and process limits that `serve` would use
+    Doctor(ConfigArgs),
     /// Which spaces the host holds
     Carry(CarryArgs),
     /// Subscriptions, whom you shut out, and what was asked of the host
@@ -172,12 +177,19 @@ fn main() -> ExitCode {
 
 fn run(matches: &ArgMatches) -> Result<ExitCode> {
     let cli = Cli::from_arg_matches(matches)?;
+    raise_descriptor_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
     let innermost = innermost(matches);
     match cli.command {
-        Command::Serve(_) => runtime.block_on(serve(&settings(innermost)?)),
+        Command::Serve(_) => runtime.block_on(serve(innermost)),
+        Command::Doctor(_) => {
+            let is_healthy = runtime.block_on(doctor::run(innermost, &mut std::io::stdout()));
+            // A check that timed out may still be blocked in a system call.
+            runtime.shutdown_background();
+            Ok(ExitCode::from(u8::from(!is_healthy?)))
+        }
         Command::Carry(carry) => runtime.block_on(carry_command(carry.command, innermost)),
         Command::Admin(args) => {
             let config = settings(innermost)?.config;
@@ -247,7 +259,10 @@ fn innermost(mut matches: &ArgMatches) -> &ArgMatches {
 }
 
 fn settings(matches: &ArgMatches) -> Result<Loaded> {
-    Ok(Loaded::load(matches, &Environment::of_process())?)
+    let mut loaded = Loaded::load(matches, &Environment::of_process())?;
+    // The reports matter only to `serve` and `doctor`.
+    let _ = loaded.fit(Resources::detect());
+    Ok(loaded)
 }
 
 async fn restore_command(loaded: &Loaded, all: bool) -> Result<ExitCode> {
@@ -337,8 +352,15 @@ async fn import_command(args: &import::ImportArgs, loaded: &Loaded) -> Result<Ex
 }
 
 /// Runs the host until a signal, then stops it in order.
-async fn serve(loaded: &Loaded) -> Result<ExitCode> {
+async fn serve(matches: &ArgMatches) -> Result<ExitCode> {
+    let mut loaded = Loaded::load(matches, &Environment::of_process())?;
     telemetry::init(&loaded.config.log)?;
+    for (_, report) in loaded.fit(Resources::detect()) {
+        match report? {
+            LimitReport::Sufficient(text) => tracing::info!("{text}"),
+            LimitReport::Insufficient(text) => tracing::warn!("{text}"),
+        }
+    }
     for variable in &loaded.unknown_variables {
         tracing::warn!(
             variable,

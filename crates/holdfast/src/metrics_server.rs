@@ -1,5 +1,6 @@
 //! Metrics and health on a port of their own, which only the operator reaches (08 §21).
 
+use std::collections::VecDeque;
 use std::future::{self, Future, IntoFuture};
 use std::io;
 use std::net::SocketAddr;
@@ -12,15 +13,25 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::serve::Listener;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
 use prometheus::{Registry, TEXT_FORMAT, TextEncoder};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt;
 
 /// How long requests under way may take to finish once the port is to stop: what the
 /// bucket still lacks is written only after that.
 const LAST_REQUESTS: Duration = Duration::from_secs(5);
+
+/// Open connections on the metrics port. One more evicts the oldest, so idle connections can
+/// neither exhaust descriptors nor lock a probe out.
+const MAX_CONNECTIONS: usize = 24;
+const EVICTION_GRACE: Duration = Duration::from_millis(2);
 
 /// What the host still waits for, in words for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +73,7 @@ pub(crate) async fn serve_until(
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
     let (stopping, stopped) = oneshot::channel();
-    let serving = axum::serve(listener, routes).with_graceful_shutdown(async move {
+    let serving = axum::serve(front::tcp(listener), routes).with_graceful_shutdown(async move {
         stop.await;
         let _ = stopping.send(());
     });
@@ -117,7 +128,27 @@ impl MetricsServer {
             .route("/live", get(async || "live\n"))
             .route("/ready", get(readiness))
             .with_state(Served { registry, ready });
-        serve_until(self.listener, routes, stop).await
+        let mut listener = front::tcp(self.listener);
+        let mut connections = VecDeque::<AbortOnDropHandle<_>>::new();
+        let mut stop = std::pin::pin!(stop);
+        loop {
+            let (stream, _) = tokio::select! {
+                accepted = listener.accept() => accepted,
+                () = &mut stop => return Ok(()),
+            };
+            connections.retain(|task| !task.is_finished());
+            if connections.len() >= MAX_CONNECTIONS
+                && let Some(mut oldest) = connections.pop_front()
+                // In a burst, even the oldest may not have been answered yet.
+                && timeout(EVICTION_GRACE, &mut oldest).await.is_err()
+            {
+                oldest.abort();
+                let _ = oldest.await;
+            }
+            let service = TowerToHyperService::new(routes.clone());
+            let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
+            connections.push_back(AbortOnDropHandle::new(tokio::spawn(connection)));
+        }
     }
 }
 

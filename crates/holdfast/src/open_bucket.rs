@@ -9,6 +9,7 @@ use minca_record::hex;
 
 use crate::bucket_writer::{self, BUCKET_WRITER_FILE};
 use crate::config::{BucketConfigError, Config};
+use crate::data_folder::{AccessError, check_writable};
 
 /// Why there is no bucket to use.
 #[derive(Debug, thiserror::Error)]
@@ -19,6 +20,9 @@ pub enum OpenBucketError {
     /// The one they name can't be asked.
     #[error(transparent)]
     Remote(#[from] OpenError),
+    /// The folder is not writable.
+    #[error(transparent)]
+    Access(#[from] AccessError),
     /// The folder can't be used.
     #[error(transparent)]
     Folder(#[from] OpenFolderError),
@@ -48,6 +52,7 @@ pub async fn open_bucket(config: &Config) -> Result<Bucket, OpenBucketError> {
     if let Some(remote) = config.remote_bucket()? {
         return Ok(remote.open()?);
     }
+    check_writable(&config.bucket_folder())?;
     let writer = bucket_writer::open_or_make(&config.data, &random()?).map_err(|source| {
         let path = config.data.join(BUCKET_WRITER_FILE);
         OpenBucketError::Writer { path, source }

@@ -1,8 +1,8 @@
 //! Small files that only their owner may read, there whole or not at all.
 
-use std::fs::{OpenOptions, Permissions};
+use std::fs::OpenOptions;
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use store::{make_folder, sync_folder};
@@ -35,8 +35,6 @@ pub(crate) fn write(path: &Path, contents: &[u8]) -> io::Result<()> {
         .create_new(true)
         .mode(FILE_MODE)
         .open(&unfinished)?;
-    // The process's mask may have taken bits away.
-    file.set_permissions(Permissions::from_mode(FILE_MODE))?;
     file.write_all(contents)?;
     file.sync_all()?;
     std::fs::rename(&unfinished, path)?;
@@ -45,6 +43,9 @@ pub(crate) fn write(path: &Path, contents: &[u8]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     #[test]

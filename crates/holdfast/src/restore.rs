@@ -16,9 +16,9 @@ use crate::carry::{new_holder, take_lease};
 use crate::clock::seconds_since_1970;
 use crate::config::Config;
 use crate::database::Database;
-use crate::host::open_key;
 use crate::host_key::bucket_secret_in;
 use crate::open_bucket::open_bucket;
+use crate::ownership::{self, Purpose};
 use crate::subscriptions;
 
 /// Spaces written to the database in one step.
@@ -63,7 +63,7 @@ async fn restore(config: &Config, database: &Database, all: bool) -> Result<Rest
     if bucket.is_empty().await? {
         bail!("there is nothing in the bucket");
     }
-    open_key(config, &**database.store(), &bucket).await?;
+    ownership::claim(config, database, &bucket, Purpose::Restore).await?;
     match recover(config, database, &bucket).await? {
         Some(restored) => Ok(restored),
         None => merge(config, database, &bucket, all).await,

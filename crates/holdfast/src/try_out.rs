@@ -61,14 +61,16 @@ pub(crate) async fn run(args: TryArgs, loaded: &Loaded) -> Result<ExitCode> {
             tell(
                 "No host runs with this configuration, so one is started in a temporary folder.\n",
             )?;
-            with_own_host(args.records).await
+            with_own_host(&loaded.config.data, args.records).await
         }
         Err(error) => Err(error).context("a host answers, and can't be asked"),
     }
 }
 
-async fn with_own_host(records: u16) -> Result<ExitCode> {
-    let folder = tempfile::tempdir().context("no temporary folder can be made")?;
+async fn with_own_host(data: &Path, records: u16) -> Result<ExitCode> {
+    let folder = tempfile::tempdir()
+        .or_else(|_| tempfile::tempdir_in(data))
+        .context("cannot create a temporary folder; set TMPDIR or `data` to a writable folder")?;
     let config = config_in(folder.path())?;
     let host = Host::start(&config, LinkKind::Channel).await?;
     let outcome = with_host(&config, host.listening(), records).await;

@@ -23,7 +23,17 @@ pub fn make_folder(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         // Whoever made it may have ended before it was on the disk.
         return match sync_folder(above) {
-            Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+            // The parent of a mount point may be unreadable, or an image without fsync.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::PermissionDenied
+                        | ErrorKind::ReadOnlyFilesystem
+                        | ErrorKind::InvalidInput
+                ) =>
+            {
+                Ok(())
+            }
             result => result,
         };
     }

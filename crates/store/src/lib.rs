@@ -61,7 +61,7 @@ pub use reasons::{
 pub use recovery::{RecoveryStore, RollbackDetector, Watermark};
 pub use room::{room_left, room_of};
 pub use segments::{Backlog, Behind, Replacement, SegmentKey, SegmentRow, StoreWriter};
-pub use sqlite::{OpenError, SqliteReader, SqliteStore, lock_folder};
+pub use sqlite::{DATABASE_FILE, LOCK_FILE, OpenError, SqliteReader, SqliteStore, lock_folder};
 pub use subscriptions::{
     AcceptedRequest, OverdueSubscription, SubscriptionChange, Subscriptions, Written,
 };

@@ -267,7 +267,7 @@ async fn connections_that_only_speak_http_are_bounded_too() {
         .await;
     let mut answer = Vec::new();
     let _ = over.read_to_end(&mut answer).await;
-    assert_eq!(answer, b"");
+    assert!(answer.starts_with(b"HTTP/1.1 503 "));
     assert_eq!(host.limited("http_connections"), 1);
 }
 
@@ -286,7 +286,7 @@ async fn connections_that_only_speak_http_are_bounded_by_address_but_not_the_pro
         let _ = stream.write_all(&closing("GET /health")).await;
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer).await;
-        assert_eq!(!answer.is_empty(), is_proxy);
+        assert_eq!(&answer[9..12], if is_proxy { b"200" } else { b"429" });
         let dropped = u64::from(!is_proxy);
         assert_eq!(host.limited("http_connections_per_address"), dropped);
     }
@@ -310,7 +310,7 @@ async fn a_client_that_does_not_read_its_answer_is_ended() {
         let _ = stream.write_all(&closing("GET /health")).await;
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer).await;
-        if !answer.is_empty() {
+        if answer.starts_with(b"HTTP/1.1 200 ") {
             break;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;

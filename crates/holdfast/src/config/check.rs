@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::load::{Loaded, to_table};
+use super::load::{Loaded, is_blank, to_table};
 use super::{Source, keys};
 
 impl Loaded {
@@ -35,25 +35,18 @@ impl Loaded {
                 true => (r#""""#.to_owned(), ", not shown"),
                 false => (value.to_string(), ""),
             };
+            // An empty value would be refused when this output is loaded.
+            let comment = if is_blank(value) { "# " } else { "" };
             let _ = writeln!(
                 text,
                 "{:<48} # {}{remark}",
-                format!("{name} = {shown}"),
-                self.origin(key)
+                format!("{comment}{name} = {shown}"),
+                self.source(key).unwrap_or(Source::Default).describe(key)
             );
         }
         for name in &self.unknown_variables {
             let _ = writeln!(text, "\n# {name} is set, and is no setting");
         }
         text
-    }
-
-    fn origin(&self, key: &str) -> String {
-        match self.source(key) {
-            Some(Source::Environment) => format!("environment: {}", keys::variable(key)),
-            Some(Source::Flag) => format!("flag: {}", keys::flag(key)),
-            Some(source) => source.to_string(),
-            None => Source::Default.to_string(),
-        }
     }
 }

@@ -13,6 +13,16 @@ use super::settings::Config;
 /// The variable that names the configuration file.
 pub(super) const FILE_VARIABLE: &str = "HOLDFAST_CONFIG";
 
+/// Prefixes of the settings that select data or restrict access.
+const RESERVED: [&str; 7] = [
+    "BUCKET", "CONFIG", "DATA", "HOST_KEY", "HOSTING", "PROXY", "STORE",
+];
+
+/// Whether Kubernetes sets this variable for a Service named `holdfast` or `holdfast-…`.
+fn is_service_link(name: &str) -> bool {
+    name.ends_with("_SERVICE_HOST") || name.split('_').any(|word| word == "PORT")
+}
+
 /// The environment's variables that begin with `HOLDFAST_`.
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
@@ -29,14 +39,32 @@ impl Environment {
         self.variables.get(name)
     }
 
-    /// Variables that are no settings. No error: Kubernetes sets some itself
-    /// for every service in the namespace.
-    pub(super) fn unknown(&self, keys: &[String]) -> Vec<&str> {
-        let is_setting = |name: &str| {
-            name == FILE_VARIABLE || keys.iter().any(|key| keys::variable(key) == name)
-        };
-        let names = self.variables.keys().map(String::as_str);
-        names.filter(|name| !is_setting(name)).collect()
+    /// Variables that are not settings, apart from those Kubernetes injects.
+    ///
+    /// # Errors
+    /// One looks like a misspelled setting, whose default would silently apply.
+    pub(super) fn unknown(&self, keys: &[String]) -> Result<Vec<String>, ConfigError> {
+        let mut settings: Vec<_> = keys.iter().map(|key| keys::variable(key)).collect();
+        settings.push(FILE_VARIABLE.to_owned());
+        let mut unknown = Vec::new();
+        for name in self.variables.keys() {
+            if settings.contains(name) || is_service_link(name) {
+                continue;
+            }
+            let upper = name.to_ascii_uppercase();
+            let rest = upper.trim_start_matches(keys::PREFIX);
+            let is_typo = |setting: &String| strsim::osa_distance(setting, &upper) <= 1;
+            if RESERVED.iter().any(|prefix| rest.starts_with(prefix))
+                || settings.iter().any(is_typo)
+            {
+                return Err(ConfigError::Variable {
+                    variable: name.clone(),
+                    reason: "there is no such setting; correct its name (see `holdfast serve --help`), or unset it".to_owned(),
+                });
+            }
+            unknown.push(name.clone());
+        }
+        Ok(unknown)
     }
 
     /// The value a variable gives a setting, read as its flag's would be.

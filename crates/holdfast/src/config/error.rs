@@ -14,6 +14,19 @@ pub enum ConfigError {
         #[source]
         source: std::io::Error,
     },
+    /// The file is blank, as when a template produced nothing.
+    #[error("the configuration file {} is empty: fill it in, or do not name it", .0.display())]
+    EmptyFile(PathBuf),
+    /// A setting is given without a usable value.
+    #[error("`{key}` ({from}) {problem}: correct the value, or remove the setting")]
+    Unfilled {
+        /// The setting.
+        key: String,
+        /// Where the value comes from.
+        from: String,
+        /// What is wrong with it.
+        problem: &'static str,
+    },
     /// The file is no TOML.
     #[error("the configuration file {} is no TOML, line {line}: {reason}", path.display())]
     Syntax {

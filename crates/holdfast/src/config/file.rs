@@ -21,6 +21,9 @@ pub(super) fn read(
         path: path.to_owned(),
         source,
     })?;
+    if text.trim().is_empty() {
+        return Err(ConfigError::EmptyFile(path.to_owned()));
+    }
     let file: Table = toml::from_str(&text).map_err(|error| ConfigError::Syntax {
         path: path.to_owned(),
         line: line_of(&text, error.span()),

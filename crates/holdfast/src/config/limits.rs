@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct LimitsConfig {
     /// Connections that speak plain HTTP or have not asked for anything yet. Over it one
-    /// more is dropped unanswered
+    /// more gets `503`
     #[arg(
         id = "limits.http-connections",
         long = "limits-http-connections",

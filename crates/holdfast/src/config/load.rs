@@ -42,6 +42,17 @@ pub enum Source {
     Flag,
 }
 
+impl Source {
+    /// This source, with the name that `key` has in it.
+    pub(super) fn describe(self, key: &str) -> String {
+        match self {
+            Self::Environment => format!("{self}: {}", keys::variable(key)),
+            Self::Flag => format!("{self}: {}", keys::flag(key)),
+            Self::Default | Self::File => self.to_string(),
+        }
+    }
+}
+
 impl std::fmt::Display for Source {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str(match self {
@@ -65,6 +76,20 @@ pub struct Loaded {
     pub unknown_variables: Vec<String>,
 }
 
+impl Default for Loaded {
+    fn default() -> Self {
+        Self {
+            config: defaults(),
+            file: None,
+            sources: keys::all()
+                .into_iter()
+                .map(|key| (key, Source::Default))
+                .collect(),
+            unknown_variables: Vec::new(),
+        }
+    }
+}
+
 impl Loaded {
     /// Reads the configuration: `matches` are those of a command with [`ConfigArgs`].
     ///
@@ -79,6 +104,15 @@ impl Loaded {
 
         let from_environment = || environment.get(FILE_VARIABLE).map(PathBuf::from);
         let path = arguments.config.or_else(from_environment);
+        if path
+            .as_ref()
+            .is_some_and(|path| path.as_os_str().is_empty())
+        {
+            return Err(ConfigError::Variable {
+                variable: FILE_VARIABLE.to_owned(),
+                reason: "it is set but empty; name a file, or unset it".to_owned(),
+            });
+        }
         let in_file = match &path {
             Some(path) => file::read(path, &known, &to_table(&defaults()))?,
             None => BTreeMap::new(),
@@ -102,6 +136,7 @@ impl Loaded {
                 keys::set(&mut table, key, value);
             }
         }
+        check_filled(&table, &sources)?;
         check_ranges(&table, &sources)?;
         check_texts(&table, &sources)?;
 
@@ -119,11 +154,7 @@ impl Loaded {
             config,
             file: path,
             sources,
-            unknown_variables: environment
-                .unknown(&known)
-                .into_iter()
-                .map(str::to_owned)
-                .collect(),
+            unknown_variables: environment.unknown(&known)?,
         })
     }
 
@@ -148,6 +179,47 @@ pub(super) fn defaults() -> Config {
 /// by their flags, so every configuration has a table.)
 pub(super) fn to_table(config: &Config) -> Table {
     Table::try_from(config).unwrap_or_default()
+}
+
+/// Settings for which an empty value is meaningful.
+const MAY_BE_EMPTY: [&str; 2] = ["hosting.price", "hosting.terms"];
+/// Settings for which almost any text is valid and selects different data.
+const LOCATIONS: [&str; 4] = ["data", "host-key", "bucket.folder", "bucket.url"];
+
+pub(super) fn is_blank(value: &Value) -> bool {
+    match value {
+        Value::String(text) => text.trim().is_empty(),
+        Value::Array(values) => values.iter().all(is_blank),
+        _ => false,
+    }
+}
+
+/// Refuses the values that a template leaves when its input is missing. Falling back to the
+/// default would select other data, or less safety.
+fn check_filled(table: &Table, sources: &BTreeMap<String, Source>) -> Result<(), ConfigError> {
+    for (key, source) in sources {
+        let Some(value) = keys::get(table, key).filter(|_| *source != Source::Default) else {
+            continue;
+        };
+        let location = value.as_str().filter(|_| LOCATIONS.contains(&key.as_str()));
+        let location = location.unwrap_or_default();
+        let placeholders = ["$(", "${", "{{", "<no value>", "<nil>"];
+        let problem = if is_blank(value) && !MAY_BE_EMPTY.contains(&key.as_str()) {
+            "is set but empty"
+        } else if placeholders.iter().any(|text| location.contains(text)) {
+            "contains an unexpanded placeholder"
+        } else if location != location.trim() {
+            "begins or ends with whitespace"
+        } else {
+            continue;
+        };
+        return Err(ConfigError::Unfilled {
+            key: key.clone(),
+            from: source.describe(key),
+            problem,
+        });
+    }
+    Ok(())
 }
 
 const LEAST_LEASE_SECONDS: i64 = 5;

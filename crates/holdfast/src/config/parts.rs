@@ -69,6 +69,9 @@ fn trusted_proxy(proxy: &ProxyConfig) -> Option<TrustedProxy> {
 fn limits(limits: &LimitsConfig) -> Limits {
     Limits {
         http_connections: count(limits.http_connections),
+        http_connections_per_address: Limits::default()
+            .http_connections_per_address
+            .min(count(limits.http_connections.div_ceil(2))),
         sockets: count(limits.sockets),
         unadmitted: count(limits.unadmitted),
         sockets_per_address: count(limits.sockets_per_address),

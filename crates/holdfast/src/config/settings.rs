@@ -198,6 +198,19 @@ impl Config {
             .unwrap_or_else(|| self.data.join("host.key"))
     }
 
+    /// Whether the settings select Postgres rather than SQLite.
+    pub(crate) fn uses_postgres(&self) -> bool {
+        !self.store.url.is_empty() || !self.store.url_file.is_empty()
+    }
+
+    /// Name of the selected store, as recorded in the data folder and the bucket.
+    pub(crate) fn store_kind(&self) -> &'static str {
+        match self.uses_postgres() {
+            true => "Postgres",
+            false => "SQLite",
+        }
+    }
+
     /// The folder that serves as the bucket, where `bucket.url` names none.
     pub fn bucket_folder(&self) -> PathBuf {
         let own = self.bucket.folder.clone();
@@ -225,7 +238,7 @@ impl Config {
     }
 }
 
-fn cores() -> u32 {
+pub(super) fn cores() -> u32 {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     u32::try_from(cores).unwrap_or(1)
 }

@@ -14,6 +14,7 @@ use store::{Holder, Shard};
 use super::{Host, HostError, LinkKind, random};
 use crate::config::Config;
 use crate::database::Database;
+use crate::ownership::Purpose;
 use crate::restore;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -63,9 +64,12 @@ impl ProcessState {
         registry.register(Box::new(self.rollbacks.clone()))
     }
 
-    /// Whether no host has used this database, in which case the settings may name the wrong one.
-    pub(super) async fn is_first_use(&self, database: &Database) -> Result<bool, HostError> {
-        Ok(!self.is_restart && database.recovery().watermark().await?.checkpoint == 0)
+    /// A running host may find its database rolled back to before its first use.
+    pub(super) fn purpose(&self) -> Purpose {
+        match self.is_restart {
+            true => Purpose::Restore,
+            false => Purpose::Serve,
+        }
     }
 
     /// Recovers the database if necessary. Returns the bucket with checkpoints enabled.
@@ -88,7 +92,7 @@ impl ProcessState {
             );
         }
         let recovery = database.recovery();
-        if self.is_first_use(database).await? {
+        if recovery.watermark().await?.checkpoint == 0 {
             recovery.advance_checkpoint().await?;
         }
         Ok(bucket.with_checkpoints(Arc::clone(recovery), database.is_shared()))

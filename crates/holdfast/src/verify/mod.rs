@@ -15,9 +15,9 @@ use store::{Lease, Store};
 use crate::carry::{new_holder, take_lease};
 use crate::clock::seconds_since_1970;
 use crate::config::{Config, ConfigArgs};
-use crate::database::Database;
-use crate::host::open_key;
+use crate::database::{Database, DatabaseError};
 use crate::open_bucket::open_bucket;
+use crate::ownership::{self, Ownership, Purpose};
 use crate::restore;
 
 pub use report::{DifferenceView, RepairView, Report, SpaceView};
@@ -60,9 +60,18 @@ pub async fn run(args: &VerifyArgs, config: &Config, notes: &mut dyn Write) -> R
     if !config.data.try_exists()? {
         bail!("there is no data folder {}", config.data.display());
     }
-    let database = Database::open(config)
-        .await
-        .context("the host that has the data folder open must be stopped first")?;
+    let database = match Database::open(config).await {
+        Err(
+            error @ DatabaseError::Folder {
+                source: store::OpenError::InUse,
+                ..
+            },
+        ) => {
+            return Err(error)
+                .context("the host that has the data folder open must be stopped first");
+        }
+        opened => opened?,
+    };
     let verified = match open_bucket(config).await {
         Ok(bucket) => {
             let verifying = Verifying {
@@ -92,13 +101,15 @@ struct Verifying<'a> {
 
 impl Verifying<'_> {
     async fn run(mut self, asked: Vec<ContentId>) -> Result<Report> {
+        let found = Ownership::read(Some(self.database), Some(&self.bucket)).await?;
+        found.check(self.config, Purpose::Verify)?;
         let recovery = self.database.recovery();
         let status = self.bucket.checkpoint_status(&**recovery).await?;
         self.report.rolled_back = status.needs_recovery() && !self.repairs;
         if self.repairs {
             // First, because repairs based on stale rows would damage the bucket.
             if status.needs_recovery() {
-                open_key(self.config, self.store(), &self.bucket).await?;
+                ownership::claim(self.config, self.database, &self.bucket, Purpose::Verify).await?;
             }
             restore::recover(self.config, self.database, &self.bucket).await?;
             self.bucket = self

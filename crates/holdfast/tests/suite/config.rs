@@ -331,7 +331,7 @@ fn values_out_of_range_are_errors_that_name_key_and_source() {
 fn the_check_tells_every_setting_and_where_it_comes_from() {
     let variables = [
         ("HOLDFAST_LOG_FORMAT", "json"),
-        ("HOLDFAST_SERVICE_PORT", "tcp://10.0.0.1:4440"),
+        ("HOLDFAST_OTHER", "tcp://10.0.0.1:4440"),
     ];
     let loaded = load_all(&["--data=/srv/h", "--limits-sockets=7"], &variables).unwrap();
     let text = loaded.describe();
@@ -355,8 +355,8 @@ fn the_check_tells_every_setting_and_where_it_comes_from() {
     );
     assert_eq!(line("sockets "), "sockets = 7 # flag: --limits-sockets");
     assert_eq!(
-        line("# HOLDFAST_SERVICE_PORT"),
-        "# HOLDFAST_SERVICE_PORT is set, and is no setting"
+        line("# HOLDFAST_OTHER"),
+        "# HOLDFAST_OTHER is set, and is no setting"
     );
     assert!(!text.contains("10.0.0.1"));
     assert_eq!(
@@ -482,4 +482,73 @@ fn entries_are_in_the_data_folder_unless_one_setting_names_a_database() {
         one.to_string(),
         "`store.connections` (flag): expected 2 to 1000, got 1"
     );
+}
+
+#[test]
+fn an_empty_or_unexpanded_value_never_selects_a_default() {
+    for key in [
+        "data",
+        "host-key",
+        "store.url",
+        "store.url-file",
+        "bucket.url",
+        "bucket.folder",
+        "bucket.endpoint",
+        "bucket.secret",
+        "bucket.secret-file",
+        "bucket.ca-file",
+        "hosting.accounts",
+        "proxy.addresses",
+        "log.filter",
+        "config",
+    ] {
+        let flag = format!("--{}", key.replace('.', "-"));
+        let variable = format!("HOLDFAST_{}", key.replace(['.', '-'], "_").to_uppercase());
+        for blank in ["", " "] {
+            assert!(load_all(&[&flag, blank], &[]).is_err(), "{flag}");
+            assert!(load_all(&[], &[(&variable, blank)]).is_err(), "{variable}");
+            assert!(load_file(&format!("{key} = '{blank}'")).is_err(), "{key}");
+        }
+    }
+    let error = load_all(&[], &[("HOLDFAST_STORE_URL", "")]).unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .contains("HOLDFAST_STORE_URL) is set but empty")
+    );
+    for file in [
+        "\n",
+        "hosting.accounts = []",
+        "data = '$(DATA)'",
+        "data = '/data '",
+        "bucket.url = 's3://b/${ENV}'",
+    ] {
+        assert!(load_file(file).is_err(), "{file}");
+    }
+    load_file("hosting.price = ''").unwrap();
+}
+
+#[test]
+fn misspelled_variables_are_refused_and_kubernetes_service_links_are_ignored() {
+    let load = |name| load_all(&[], &[(&format!("HOLDFAST_{name}"), "tcp://10.0.0.1:80")]);
+    for name in [
+        "STORE_URI",
+        "SOTRE_URL",
+        "DATABASE_URL",
+        "DATA_DIR",
+        "HOST_KEY_FILE",
+        "BUCKET",
+    ] {
+        assert!(load(name).unwrap_err().to_string().contains(name));
+    }
+    for name in [
+        "PORT",
+        "PORT_80_TCP_ADDR",
+        "SERVICE_HOST",
+        "SERVICE_PORT_HTTP",
+        "STORE_PORT",
+        "BUCKET_SERVICE_HOST",
+    ] {
+        assert!(load(name).unwrap().unknown_variables.is_empty(), "{name}");
+    }
 }

@@ -137,7 +137,7 @@ fn permissions_that_let_others_in_are_an_error() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("host.key");
     let text = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc\n";
-    for refused in [0o644, 0o640, 0o604, 0o620, 0o602, 0o700, 0o660] {
+    for refused in [0o644, 0o604, 0o602, 0o666] {
         write(&path, text, refused);
         let error = open_or_make(&path, &nothing(), &SEED).unwrap_err();
         assert!(
@@ -149,7 +149,7 @@ fn permissions_that_let_others_in_are_an_error() {
             Err(HostKeyError::Permissions { .. })
         ));
     }
-    for taken in [0o600, 0o400] {
+    for taken in [0o600, 0o400, 0o440, 0o640, 0o660] {
         write(&path, text, taken);
         open_or_make(&path, &nothing(), &OTHER_SEED).unwrap();
         std::fs::remove_file(&path).unwrap();
@@ -167,7 +167,7 @@ fn contents_that_are_no_seed_are_an_error_that_does_not_tell_them() {
         b"BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBw",
         b"BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcH",
         b"BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=",
-        b"BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc\n\n",
+        b"BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc\nB",
         b"0707070707070707070707070707070707070707070707070707070707070707",
         b"\xff\xfe",
         long.as_bytes(),

@@ -2,6 +2,7 @@
 
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -17,8 +18,10 @@ use crate::{StoreError, make_folder};
 
 static MIGRATIONS: Migrator = sqlx::migrate!("../../migrations/sqlite");
 
-const LOCK_FILE: &str = "holdfast.lock";
-pub(super) const DATABASE_FILE: &str = "holdfast.sqlite";
+/// Name of the lock file in the data folder.
+pub const LOCK_FILE: &str = "holdfast.lock";
+/// Name of the SQLite database in the data folder.
+pub const DATABASE_FILE: &str = "holdfast.sqlite";
 
 /// Connections that read beside the one that writes.
 const READERS: u32 = 4;
@@ -74,6 +77,13 @@ impl SqliteStore {
     /// store is dropped.
     pub async fn open(folder: &Path) -> Result<SqliteStore, OpenError> {
         let lock = lock_folder(folder)?;
+        // SQLite would create it world-readable, and a volume's root often is too.
+        // If this fails for a reason that matters, connecting reports it.
+        let _ = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o640)
+            .open(folder.join(DATABASE_FILE));
         let options = SqliteConnectOptions::new()
             .filename(folder.join(DATABASE_FILE))
             .create_if_missing(true)
@@ -85,6 +95,8 @@ impl SqliteStore {
             .row_buffer_size(ROWS_READ_AHEAD)
             .pragma("wal_autocheckpoint", LOG_PAGES)
             .pragma("journal_size_limit", LOG_BYTES_KEPT)
+            // A container may have no writable temporary directory.
+            .pragma("temp_store", "MEMORY")
             // Where flushing a file does not flush the drive (macOS), ask for both.
             .pragma("fullfsync", "1");
         // The pools would try again and again what fails here.

@@ -23,9 +23,6 @@ use crate::{HeldSpace, SpaceReader, StoreError};
 ///
 /// All that is read is of one moment, that of the first reading. A host goes on writing,
 /// but can't shorten its log as long as this is open: it is for questions, not to be kept.
-///
-/// SQLite makes the two files beside the database that readers and writers meet by
-/// (`-wal`, `-shm`) where they aren't there, and leaves them.
 pub struct SqliteReader {
     /// Over one connection, in a transaction that is never committed.
     store: SqliteStore,
@@ -45,7 +42,9 @@ impl SqliteReader {
         }
         let options = SqliteConnectOptions::new()
             .filename(file)
-            .read_only(true)
+            // A read-only connection would create the WAL files and leave them behind.
+            .read_only(folder.join(format!("{DATABASE_FILE}-wal")).exists())
+            .pragma("temp_store", "MEMORY")
             .busy_timeout(BUSY_TIMEOUT)
             .row_buffer_size(ROWS_READ_AHEAD)
             .pragma("query_only", "1");

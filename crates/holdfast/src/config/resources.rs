@@ -1,0 +1,371 @@
+//! The memory, CPUs and file descriptors that the process may use, and the defaults derived from
+//! them.
+
+use rustix::process::{Resource, getrlimit, setrlimit};
+use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
+
+use super::load::{Loaded, Source};
+use super::settings::{Config, cores};
+
+const MIB: u64 = 1 << 20;
+
+/// Memory outside all budgets: code, stacks, database caches and background jobs.
+const BASE_MEMORY: u64 = 50 * MIB;
+
+/// A smaller message budget would never admit a message of the maximum size.
+const MIN_MESSAGE_MEMORY: u64 = link::MAX_MESSAGE_BYTES as u64 + MIB;
+
+/// Descriptors for the runtime, SQLite, listeners, probes and connections being rejected.
+const BASE_DESCRIPTORS: u64 = 96;
+
+/// A host that could not hold this many client connections does not start.
+const MIN_CONNECTIONS: u64 = 8;
+
+/// What the system grants this process.
+#[derive(Clone, Copy, Debug)]
+pub struct Resources {
+    memory: Option<u64>,
+    descriptors: u64,
+    cpus: u32,
+}
+
+/// How the settings compare with one system limit.
+#[derive(Debug)]
+pub enum LimitReport {
+    /// A summary of the limit and the settings in force.
+    Sufficient(String),
+    /// The host can run, but the operator should act. Includes the remedy.
+    Insufficient(String),
+}
+
+/// The descriptor limit leaves nothing for clients.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the limit of {0} open file descriptors is too low to serve: raise the hard limit (`ulimit -Hn`, `LimitNOFILE`)"
+)]
+pub struct TooFewDescriptors(u64);
+
+/// Raises the soft descriptor limit to the hard one. If that is refused, [`Resources::detect`]
+/// reports the unchanged limit.
+pub fn raise_descriptor_limit() {
+    let mut limit = getrlimit(Resource::Nofile);
+    // macOS has no hard limit, but refuses an unlimited soft one.
+    limit.current = limit.maximum.or(limit.current.map(|soft| soft.max(10_240)));
+    let _ = setrlimit(Resource::Nofile, limit);
+}
+
+impl Resources {
+    /// Reads the limits of this process, including those of its cgroup (v1 or v2).
+    pub fn detect() -> Self {
+        Self {
+            memory: memory_limit(),
+            descriptors: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
+            cpus: cores(),
+        }
+    }
+}
+
+/// Bytes that the cgroup allows, or else those of the machine.
+fn memory_limit() -> Option<u64> {
+    let mut system = System::new().ok()?;
+    let pid = sysinfo::get_current_pid().ok()?;
+    system.refresh_memory();
+    system.refresh_processes_specifics(
+        ProcessesToUpdate::Some(&[pid]),
+        false,
+        ProcessRefreshKind::nothing(),
+    );
+    let cgroup = system.process(pid).and_then(|own| own.cgroup_limits());
+    let cgroup = cgroup.or_else(|| system.cgroup_limits());
+    Some(cgroup.map_or(system.total_memory(), |limits| limits.total_memory))
+        .filter(|bytes| *bytes > 0)
+}
+
+/// A setting that consumes memory.
+struct Budget {
+    key: &'static str,
+    /// Bytes of memory per unit of the setting.
+    unit_bytes: u64,
+    /// Lowest derived value.
+    floor: u64,
+    /// Its share of the memory that remains after the floors and the explicit settings.
+    percent: u64,
+    get: fn(&Config) -> u64,
+    set: fn(&mut Config, u64),
+}
+
+const BUDGETS: [Budget; 7] = [
+    Budget {
+        key: "limits.message-memory-bytes",
+        // Parsing grows a message up to five times; denser JSON has a budget of the same size.
+        unit_bytes: 6,
+        floor: MIN_MESSAGE_MEMORY,
+        percent: 40,
+        get: |config| config.limits.message_memory_bytes,
+        set: |config, value| config.limits.message_memory_bytes = value,
+    },
+    Budget {
+        key: "space-memory-bytes",
+        unit_bytes: 1,
+        floor: 8 * MIB,
+        percent: 22,
+        get: |config| config.space_memory_bytes,
+        set: |config, value| config.space_memory_bytes = value,
+    },
+    Budget {
+        key: "files.memory-bytes",
+        unit_bytes: 1,
+        floor: 10 * MIB,
+        percent: 6,
+        get: |config| config.files.memory_bytes,
+        set: |config, value| config.files.memory_bytes = value,
+    },
+    Budget {
+        key: "files.cache-bytes",
+        unit_bytes: 1,
+        floor: MIB,
+        percent: 2,
+        get: |config| config.files.cache_bytes,
+        set: |config, value| config.files.cache_bytes = value,
+    },
+    Budget {
+        key: "limits.sockets",
+        unit_bytes: 25_000,
+        floor: 256,
+        percent: 20,
+        get: |config| config.limits.sockets.into(),
+        set: |config, value| config.limits.sockets = saturate(value),
+    },
+    Budget {
+        key: "limits.http-connections",
+        unit_bytes: 40_000,
+        floor: 128,
+        percent: 4,
+        get: |config| config.limits.http_connections.into(),
+        set: |config, value| config.limits.http_connections = saturate(value),
+    },
+    Budget {
+        key: "verify-threads",
+        // Each thread caches verified notes.
+        unit_bytes: 8 * MIB,
+        floor: 1,
+        percent: 6,
+        get: |config| config.verify_threads().into(),
+        set: |config, value| config.verify_threads = Some(saturate(value)),
+    },
+];
+
+fn saturate(value: u64) -> u32 {
+    u32::try_from(value).unwrap_or(u32::MAX)
+}
+
+/// Bytes needed when every budget has the given value and is fully used.
+fn memory_needed(value: impl Fn(&Budget) -> u64) -> u64 {
+    let bytes = BUDGETS
+        .iter()
+        .map(|budget| value(budget).saturating_mul(budget.unit_bytes));
+    bytes.fold(BASE_MEMORY, u64::saturating_add)
+}
+
+impl Loaded {
+    /// Lowers defaults until they fit `resources`, and reports on each limit by name. Explicit
+    /// settings are kept, except that connections never exceed the descriptor limit.
+    pub fn fit(
+        &mut self,
+        resources: Resources,
+    ) -> [(&'static str, Result<LimitReport, TooFewDescriptors>); 3] {
+        self.config.verify_threads.get_or_insert(resources.cpus);
+        if self.is_default("limits.signature-threads") {
+            let limits = &mut self.config.limits;
+            limits.signature_threads = limits.signature_threads.min(resources.cpus);
+        }
+        if let Some(limit) = resources.memory {
+            self.fit_memory(limit);
+        }
+        let descriptors = self.fit_descriptors(resources.descriptors);
+        self.fit_tenant_shares();
+        [
+            ("descriptors", descriptors),
+            ("memory", Ok(self.memory_report(resources.memory))),
+            ("cpu", Ok(self.cpu_report(resources.cpus))),
+        ]
+    }
+
+    fn is_default(&self, key: &str) -> bool {
+        self.source(key) == Some(Source::Default)
+    }
+
+    fn fit_memory(&mut self, limit: u64) {
+        let spare =
+            limit.saturating_sub(memory_needed(|budget| match self.is_default(budget.key) {
+                true => budget.floor,
+                false => (budget.get)(&self.config),
+            }));
+        for budget in &BUDGETS {
+            let derived = budget.floor + spare / 100 * budget.percent / budget.unit_bytes;
+            if self.is_default(budget.key) && derived < (budget.get)(&self.config) {
+                (budget.set)(&mut self.config, derived);
+            }
+        }
+    }
+
+    fn fit_descriptors(&mut self, limit: u64) -> Result<LimitReport, TooFewDescriptors> {
+        let for_bucket = (limit / 8).min(1_024);
+        let for_postgres = match self.config.uses_postgres() {
+            true => self.config.store.connections.into(),
+            false => 0,
+        };
+        let reserve = BASE_DESCRIPTORS + for_bucket + for_postgres;
+        if limit < reserve + MIN_CONNECTIONS {
+            return Err(TooFewDescriptors(limit));
+        }
+        let available = saturate(limit - reserve);
+        let (default_sockets, default_http) = (
+            self.is_default("limits.sockets"),
+            self.is_default("limits.http-connections"),
+        );
+        let limits = &mut self.config.limits;
+        let (wanted_sockets, wanted_http) = (limits.sockets, limits.http_connections);
+        let http = wanted_http.min(available.saturating_sub(wanted_sockets).max(available / 5));
+        let sockets = wanted_sockets.min(available - http);
+        (limits.sockets, limits.http_connections) = (sockets, http);
+
+        let mut text = format!(
+            "the limit is {limit} open file descriptors; `limits.sockets` is {sockets} and `limits.http-connections` is {http}"
+        );
+        if (sockets, http) != (wanted_sockets, wanted_http) {
+            let needed =
+                u64::from(wanted_sockets) + u64::from(wanted_http) + reserve - for_bucket + 1_024;
+            text += &format!(
+                ", lowered from {wanted_sockets} and {wanted_http}: for those, raise the hard limit to {needed} \
+                 (`ulimit -Hn`, `LimitNOFILE`)"
+            );
+        }
+        let overrides_operator =
+            (!default_sockets && sockets < wanted_sockets) || (!default_http && http < wanted_http);
+        Ok(match overrides_operator || sockets < wanted_sockets / 2 {
+            true => LimitReport::Insufficient(text),
+            false => LimitReport::Sufficient(text),
+        })
+    }
+
+    /// Keeps one address or space from taking all of a lowered budget.
+    fn fit_tenant_shares(&mut self) {
+        if self.is_default("limits.sockets-per-address") && self.is_default("limits.sockets") {
+            let limits = &mut self.config.limits;
+            limits.sockets_per_address = limits.sockets_per_address.min(limits.sockets / 4 * 3);
+        }
+        if self.is_default("limits.message-memory-per-address-bytes") {
+            let limits = &mut self.config.limits;
+            let share = MIN_MESSAGE_MEMORY.max(limits.message_memory_bytes / 2);
+            limits.message_memory_per_address_bytes =
+                limits.message_memory_per_address_bytes.min(share);
+        }
+        // Waiting versions are in the database, but their index is in memory.
+        if self.is_default("sync.waiting-bytes-per-space") {
+            let share = saturate(MIN_MESSAGE_MEMORY.max(self.config.space_memory_bytes));
+            let sync = &mut self.config.sync;
+            sync.waiting_bytes_per_space = sync.waiting_bytes_per_space.min(share);
+        }
+    }
+
+    fn memory_report(&self, limit: Option<u64>) -> LimitReport {
+        let needed = memory_needed(|budget| (budget.get)(&self.config));
+        let need = format!("the budgets need up to {} MiB", needed.div_ceil(MIB));
+        let Some(limit) = limit else {
+            return LimitReport::Insufficient(format!(
+                "the memory limit is unknown and {need}: mount /proc, or set the budgets to fit"
+            ));
+        };
+        let mut text = format!("the memory limit is {} MiB and {need}", limit / MIB);
+        if needed <= limit {
+            return LimitReport::Sufficient(text);
+        }
+        text += ", so the host may be killed under load: raise the limit";
+        for budget in BUDGETS.iter().filter(|budget| !self.is_default(budget.key)) {
+            text += &format!(", or lower `{}`", budget.key);
+        }
+        LimitReport::Insufficient(text)
+    }
+
+    fn cpu_report(&self, cpus: u32) -> LimitReport {
+        let threads = self.config.verify_threads();
+        let text = format!("the CPU limit is {cpus} and `verify-threads` is {threads}");
+        match threads.max(self.config.limits.signature_threads) <= cpus {
+            true => LimitReport::Sufficient(text),
+            false => LimitReport::Insufficient(format!(
+                "{text}: set `verify-threads` and `limits.signature-threads` to at most {cpus}, or raise the limit"
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Args;
+
+    use super::*;
+    use crate::config::{ConfigArgs, Environment};
+
+    /// The fitted settings, and all warnings and errors.
+    fn fit(flags: &[&str], mib: u64, descriptors: u64, cpus: u32) -> (Config, String) {
+        let command = ConfigArgs::augment_args(clap::Command::new("test").no_binary_name(true));
+        let mut loaded =
+            Loaded::load(&command.get_matches_from(flags), &Environment::default()).unwrap();
+        let reports = loaded.fit(Resources {
+            memory: Some(mib * MIB),
+            descriptors,
+            cpus,
+        });
+        let problems = reports.map(|(_, report)| match report {
+            Ok(LimitReport::Sufficient(_)) => String::new(),
+            Ok(LimitReport::Insufficient(text)) => text,
+            Err(error) => error.to_string(),
+        });
+        (loaded.config, problems.concat())
+    }
+
+    #[test]
+    fn defaults_fit_every_limit_and_admit_the_largest_message() {
+        for (mib, cpus) in [(192, 1), (256, 128), (512, 2), (2_048, 64), (8_192, 4)] {
+            let (config, problems) = fit(&[], mib, 1 << 20, cpus);
+            assert_eq!(problems, "");
+            assert!(config.limits.message_memory_per_address_bytes > 16 * MIB);
+            assert!(config.limits.sockets_per_address < config.limits.sockets);
+        }
+        assert!(fit(&[], 128, 1 << 20, 1).1.contains("raise the limit"));
+    }
+
+    #[test]
+    fn a_large_machine_keeps_the_documented_defaults() {
+        let (config, _) = fit(&[], 65_536, u64::MAX, 16);
+        let defaults = crate::config::load::defaults();
+        assert_eq!(config.verify_threads(), 16);
+        assert_eq!(
+            (config.limits, config.files, config.sync),
+            (defaults.limits, defaults.files, defaults.sync)
+        );
+    }
+
+    #[test]
+    fn explicit_settings_shrink_the_defaults_and_are_reported_if_too_large() {
+        let flags = ["--space-memory-bytes=700000000", "--verify-threads=4"];
+        assert_eq!(fit(&flags, 1_024, 1 << 20, 4).1, "");
+        let (config, problems) = fit(&flags, 512, 1 << 20, 2);
+        assert_eq!(config.space_memory_bytes, 700_000_000);
+        assert!(problems.contains("lower `space-memory-bytes`") && problems.contains("at most 2"));
+    }
+
+    #[test]
+    fn connections_leave_descriptors_for_the_database() {
+        let flags = [
+            "--limits-sockets=700",
+            "--store-url=postgres://db",
+            "--store-connections=200",
+        ];
+        let (config, problems) = fit(&flags, 65_536, 1_024, 2);
+        assert_eq!(config.limits.sockets + config.limits.http_connections, 600);
+        assert!(problems.contains("lowered from 700"));
+        assert!(fit(&flags, 65_536, 256, 2).1.contains("too low to serve"));
+    }
+}
