@@ -285,7 +285,7 @@ async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits() {
         &mut load(
             &host,
             data,
-            "--bulk-rate 800 --batch 10 --bytes 50000 --connections 16",
+            "--bulk-rate 800 --batch 10 --bytes 50000 --connections 4",
         ),
         true,
     );

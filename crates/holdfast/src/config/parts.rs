@@ -11,6 +11,9 @@ use worker::WorkerConfig;
 use super::limits::LimitsConfig;
 use super::settings::{Config, ProxyConfig};
 
+/// Bytes. Well above the amount that a front-end acknowledges at once.
+const MIN_SEND_QUEUE: usize = 8 * link::ROOM_AT_ONCE;
+
 impl Config {
     /// What a front-end is run with, but for routes of one's own and suspended addresses.
     pub fn front(&self) -> FrontConfig {
@@ -47,6 +50,9 @@ impl Config {
             engine: Arc::new(EngineConfig {
                 file_bytes: self.files.bytes_per_space,
                 parts_per_file: count(self.files.parts_per_file),
+                // With a small budget, a few full send queues would get their peers disconnected.
+                unsent_bytes: count(self.limits.message_memory_bytes / 32)
+                    .clamp(MIN_SEND_QUEUE, link::OUTBOUND_WINDOW),
                 ..self.sync.engine()
             }),
             // The rest goes with the front-end's own times.
