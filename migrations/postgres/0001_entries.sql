@@ -25,6 +25,8 @@ CREATE TABLE leases (
     -- NULL once it was given back.
     holder   bytea       CHECK (octet_length(holder) = 16),
     term     bigint      NOT NULL,
+    -- A lease renewed in the future counts as expired: the clock has been set back since.
+    renewed  timestamptz NOT NULL DEFAULT clock_timestamp(),
     runs_out timestamptz NOT NULL
 );
 

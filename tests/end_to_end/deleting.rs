@@ -24,7 +24,7 @@ async fn a_deleted_space_leaves_nothing_and_may_come_back_empty() {
     assert!(kit.host().worker().delete(space.id()).await.unwrap());
     let ended = connection.drive(&mut device, WAIT, |_| false).await;
     ended.expect_err("nobody stays in it");
-    let line = "minca_host_deleted_spaces_total 1\n";
+    let line = "minca_host_deletions_total{kind=\"space\"} 1\n";
     let began = std::time::Instant::now();
     while !kit.metrics().await.contains(line) {
         assert!(began.elapsed() < WAIT, "the space is not deleted");

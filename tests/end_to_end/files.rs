@@ -299,8 +299,9 @@ async fn what_no_version_names_any_more_leaves_the_bucket() {
     let is_stored = |device: &Replica| device.holdings().is_stored_by(&edit.id(), &host);
     let stored = adding.connection.drive(&mut adding.device, WAIT, is_stored);
     stored.await.unwrap();
-    // A host looks for what to delete as it starts, and every hour.
-    adding.kit.restart().await;
+    let twelve_hours_later = "UPDATE files SET since = since - 43200;
+        UPDATE spaces SET files_to_delete_since = files_to_delete_since - 43200";
+    crate::lapsing::change(&mut adding.kit, twelve_hours_later).await;
     eventually_eq!(adding.in_bucket().len(), 1);
     adding.kit.finish().await;
 }

@@ -54,7 +54,7 @@ async fn told_to_pay(kit: &mut Kit, device: &Path) -> String {
 }
 
 /// Changes the host's database, and starts it again.
-async fn change(kit: &mut Kit, statement: &'static str) {
+pub async fn change(kit: &mut Kit, statement: &'static str) {
     kit.stop().await;
     let file = kit.config().data.join("holdfast.sqlite");
     let options = SqliteConnectOptions::new().filename(file);
@@ -116,7 +116,7 @@ async fn who_stops_paying_is_served_for_a_while_and_can_come_back() {
     )
     .await;
     let began = std::time::Instant::now();
-    let deleted = "\nminca_host_deleted_spaces_total 3\n";
+    let deleted = "\nminca_host_deletions_total{kind=\"space\"} 3\n";
     while !kit.metrics().await.contains(deleted) {
         assert!(began.elapsed() < WAIT, "the spaces were not deleted");
         tokio::time::sleep(Duration::from_millis(20)).await;

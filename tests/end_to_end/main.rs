@@ -39,3 +39,4 @@ mod stores;
 mod subscriptions;
 mod verifying;
 mod version_limits;
+mod wrong_clock;

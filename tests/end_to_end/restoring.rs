@@ -184,6 +184,14 @@ async fn a_deletion_that_was_under_way_when_the_database_was_lost_is_gone_on_wit
     std::fs::remove_file(host.join(format!("carried/{id}.json"))).unwrap();
 
     lose_the_database(&kit);
+    let restored = restore::run(&kit.config(), false).await.unwrap();
+    assert_eq!(restored.deleting, 0, "the marker is incomplete");
+    let writers = std::fs::read_dir(kit.bucket().join(&id)).unwrap();
+    let writers: Vec<_> = writers
+        .map(|it| it.unwrap().file_name().into_string().unwrap())
+        .collect();
+    let complete = serde_json::json!({ "v": 1, "writers": writers });
+    std::fs::write(host.join(format!("purge/{id}.json")), complete.to_string()).unwrap();
     for _ in 0..2 {
         let restored = restore::run(&kit.config(), false).await.unwrap();
         assert_eq!((restored.listed, restored.deleting), (0, 1));
@@ -197,5 +205,9 @@ async fn a_deletion_that_was_under_way_when_the_database_was_lost_is_gone_on_wit
         assert!(began.elapsed() < WAIT, "it was not deleted");
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
-    kit.finish().await;
+    let warnings = kit.look_back().await;
+    assert!(
+        matches!(&warnings[..], [it] if it.contains("host/purge/")),
+        "{warnings:?}"
+    );
 }

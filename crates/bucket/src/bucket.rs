@@ -8,14 +8,17 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use minca_record::content_id::ContentId;
 use minca_record::hex;
-use minca_record::json::{Object, Value};
+use minca_record::json::{self, Object, Value};
 use minca_record::segment::SegmentName;
 use object_store::path::{Path, PathPart};
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 use store::{RecoveryStore, SegmentKey};
 
+use crate::came::parse_segment;
 use crate::checkpoint::Checkpointer;
+use crate::deletion_log::{DeletionKind, DeletionLog};
 use crate::error::BucketError;
+use crate::folder::FolderStore;
 use crate::keys::{self, WriterId};
 use crate::objects::Objects;
 
@@ -34,6 +37,8 @@ pub struct Bucket {
     store: Arc<dyn Objects>,
     prefix: Path,
     checkpointer: Option<Arc<Checkpointer>>,
+    deletions: DeletionLog,
+    folder: Option<Arc<FolderStore>>,
 }
 
 /// A segment found in the bucket.
@@ -69,6 +74,8 @@ impl Bucket {
             store,
             prefix,
             checkpointer: None,
+            deletions: DeletionLog::default(),
+            folder: None,
         })
     }
 
@@ -87,6 +94,35 @@ impl Bucket {
             Some(checkpointer) => Box::pin(checkpointer.advance(self)).await,
             None => Ok(()),
         }
+    }
+
+    /// A bucket that takes up a whole folder.
+    pub fn in_folder(folder: Arc<FolderStore>) -> Result<Self, BucketError> {
+        let mut bucket = Self::new(Arc::clone(&folder) as Arc<dyn Objects>, "")?;
+        bucket.folder = Some(folder);
+        Ok(bucket)
+    }
+
+    /// Records this handle's deletions in `deletions`.
+    #[must_use]
+    pub fn with_deletion_log(self, deletions: DeletionLog) -> Self {
+        Self { deletions, ..self }
+    }
+
+    /// Where deletions are recorded.
+    pub fn deletions(&self) -> &DeletionLog {
+        &self.deletions
+    }
+
+    /// Removes a folder bucket's uploads that have been idle for a week at `now` (seconds since 1970).
+    /// Cloud providers do this by a lifecycle rule.
+    pub async fn expire_uploads(&self, now: u64) -> Result<(), BucketError> {
+        if let Some(folder) = &self.folder {
+            let expired = folder.expire_uploads(now).await;
+            let count = expired.map_err(|error| BucketError::of(error, &self.prefix))?;
+            self.deletions.record(DeletionKind::Upload, count);
+        }
+        Ok(())
     }
 
     /// Puts a segment under its store writer's prefix, and gives its name: the same
@@ -144,10 +180,27 @@ impl Bucket {
         space: &ContentId,
         segments: &[SegmentKey],
     ) -> Result<(), BucketError> {
+        let count = segments.len();
         let segments = segments
             .iter()
             .map(|it| keys::segment(space, &it.writer, &it.name));
-        self.delete_all(segments, &keys::space(space)).await
+        self.delete_all(segments, &keys::space(space)).await?;
+        self.deletions.record(DeletionKind::Segment, count);
+        Ok(())
+    }
+
+    /// Reads every segment of a space.
+    ///
+    /// # Errors
+    /// [`BucketError::BadSegment`] if one is damaged or has an unknown format, or the bucket's failure.
+    pub async fn check_segments(&self, space: &ContentId) -> Result<(), BucketError> {
+        for segment in self.list_segments(space).await? {
+            let bytes = self
+                .get_segment(space, &segment.writer, &segment.name)
+                .await?;
+            parse_segment(&bytes).ok_or(BucketError::BadSegment)?;
+        }
+        Ok(())
     }
 
     /// The store writers of a space marked as the host's own, and when each was; in
@@ -176,7 +229,12 @@ impl Bucket {
         let marks = writers
             .into_iter()
             .map(|writer| keys::writer_record(space, writer));
-        self.delete_all(marks, &keys::writer_records(space)).await
+        let marks: Vec<String> = marks.collect();
+        let count = marks.len();
+        self.delete_all(marks.into_iter(), &keys::writer_records(space))
+            .await?;
+        self.deletions.record(DeletionKind::WriterMarker, count);
+        Ok(())
     }
 
     /// Notes that everything of a space is being deleted that these store writers wrote (08 §16
@@ -196,6 +254,20 @@ impl Bucket {
         self.checkpoint().await?;
         self.put(&keys::purge_record(space), record.canonical())
             .await
+    }
+
+    /// Whether a space has a purge marker that parses and lists all of its store writers.
+    pub async fn may_resume_purge(&self, space: &ContentId) -> Result<bool, BucketError> {
+        let marker = match self
+            .get(&keys::purge_record(space), MAX_SEGMENT_BYTES)
+            .await
+        {
+            Err(BucketError::NotFound) => return Ok(false),
+            marker => marker?,
+        };
+        let purged = marker.and_then(|bytes| purged_writers(&bytes));
+        let writers = self.marked_writers(space).await?;
+        Ok(purged.is_some_and(|purged| writers.keys().all(|it| purged.contains(it))))
     }
 
     /// The spaces of which there is such a note.
@@ -274,6 +346,18 @@ impl Bucket {
         put.map(drop).map_err(|error| BucketError::of(error, &path))
     }
 
+    /// Saves a copy of an unreadable document that is about to be replaced.
+    pub(crate) async fn quarantine(&self, key: &str) -> Result<(), BucketError> {
+        let bytes = self.get(key, MAX_SEGMENT_BYTES).await?;
+        let bytes = bytes.ok_or(BucketError::BadDocument("expected at most 256 MiB"))?;
+        let copy = format!("{}/{}", keys::QUARANTINE, ContentId::of(&bytes));
+        self.put(&copy, bytes).await?;
+        tracing::warn!(
+            "replacing an unreadable document in the bucket; a copy is in host/quarantine/"
+        );
+        Ok(())
+    }
+
     /// An object's bytes; `None` if there are more than `at_most`.
     pub(crate) async fn get(&self, key: &str, at_most: u64) -> Result<Option<Bytes>, BucketError> {
         let path = self.path(key);
@@ -332,6 +416,20 @@ impl Bucket {
         listed
             .map_err(move |error| BucketError::of(error, &path))
             .boxed()
+    }
+}
+
+/// The store writers that a purge marker lists; `None` if it is damaged or has an unknown format.
+fn purged_writers(marker: &[u8]) -> Option<Vec<WriterId>> {
+    let marker = json::read(marker, json::GREATEST_DEPTH)
+        .ok()?
+        .into_object()?;
+    match (marker.get("v")?.whole_number()?, marker.get("writers")?) {
+        (DOCUMENT_FORMAT, Value::Array(writers)) => writers
+            .iter()
+            .map(|it| hex::decode_exact(it.as_str()?))
+            .collect(),
+        _ => None,
     }
 }
 

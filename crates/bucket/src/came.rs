@@ -1,7 +1,8 @@
 //! What of a version in a segment is looked at before it is judged, or without that.
 
 use minca_record::content_id::ContentId;
-use minca_record::json::Value;
+use minca_record::json::{self, Value};
+use minca_record::segment::SEGMENT_FORMAT;
 
 /// A version as a segment has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,5 +25,21 @@ impl Came {
             key: text("key")?.to_owned(),
             is_whole: version.get("body").is_some(),
         })
+    }
+}
+
+/// Every entry of a segment; `None` if it is malformed or has an unknown format.
+///
+/// The protocol's reader treats such a segment as empty, which must not be mistaken for "safe to delete".
+pub fn parse_segment(bytes: &[u8]) -> Option<Vec<Value>> {
+    let mut segment = json::read(bytes, json::GREATEST_DEPTH)
+        .ok()?
+        .into_object()?;
+    match (
+        segment.get("v")?.whole_number()?,
+        segment.remove("versions")?,
+    ) {
+        (SEGMENT_FORMAT, Value::Array(entries)) => Some(entries),
+        _ => None,
     }
 }

@@ -12,6 +12,7 @@ use minca_record::json::{self, Object, Value};
 use store::{CarriedSpace, Lease, Store, StoreError, UnlistedSpace};
 
 use crate::bucket::{Bucket, DOCUMENT_FORMAT, READS, whole};
+use crate::deletion_log::DeletionKind;
 use crate::error::BucketError;
 use crate::flush::FlushError;
 use crate::keys;
@@ -142,7 +143,14 @@ pub async fn list_space(
     } else {
         match bucket.get_carried(&row.space).await {
             Ok(there) if there.revision > row.revision => {}
-            Ok(_) | Err(BucketError::BadDocument(_)) => bucket.delete_carried(&row.space).await?,
+            Ok(_) => {
+                bucket.delete_carried(&row.space).await?;
+                bucket.deletions().record(DeletionKind::SpaceIndex, 1);
+            }
+            // It may have a later revision. Purging the space removes it.
+            Err(BucketError::BadDocument(cause)) => {
+                tracing::warn!(cause, "keeping an unreadable document in host/carried/");
+            }
             Err(BucketError::NotFound) => {}
             Err(error) => return Err(error.into()),
         }
@@ -165,8 +173,11 @@ impl Bucket {
     pub async fn put_carried(&self, carried: &Carried) -> Result<bool, BucketError> {
         let there = match self.get_carried(&carried.space).await {
             Ok(there) => Some(there.revision),
-            // One that can't be read is no reason to leave it so.
-            Err(BucketError::NotFound | BucketError::BadDocument(_)) => None,
+            Err(BucketError::NotFound) => None,
+            Err(BucketError::BadDocument(_)) => {
+                self.quarantine(&keys::carried(&carried.space)).await?;
+                None
+            }
             Err(error) => return Err(error),
         };
         if there.is_some_and(|revision| revision > carried.revision) {

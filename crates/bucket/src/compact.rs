@@ -9,11 +9,10 @@ use std::collections::{HashSet, VecDeque};
 
 use engine::rows::Wanted;
 use minca_record::content_id::ContentId;
-use minca_record::segment::read_segment;
 use store::{Lease, Replacement, SegmentKey, SegmentRow, Store, StoreError, StoreWriter};
 
 use crate::bucket::{Bucket, ListedSegment};
-use crate::came::Came;
+use crate::came::{Came, parse_segment};
 use crate::error::BucketError;
 use crate::files::writers_with_files;
 use crate::flush::{FlushError, Place, announced_writer, own_writers, put};
@@ -218,7 +217,8 @@ pub(crate) async fn left_over(
         Err(error) => return Err(error.into()),
     };
     let mut versions = Vec::new();
-    let came: Option<Vec<Came>> = read_segment(&bytes).iter().map(Came::read).collect();
+    let came: Option<Vec<Came>> =
+        parse_segment(&bytes).and_then(|entries| entries.iter().map(Came::read).collect());
     let Some(came) = came else {
         return Ok(LeftOver::Unreadable);
     };

@@ -9,6 +9,7 @@ use minca_record::content_id::ContentId;
 use store::{Lease, SegmentKey, Store, StoreError};
 
 use crate::bucket::Bucket;
+use crate::deletion_log::DeletionKind;
 use crate::files::{FilePlace, delete_dropped_files};
 use crate::flush::{FlushError, own_writers};
 
@@ -52,7 +53,7 @@ pub async fn delete_space(
         }
     }
     delete_segments(store, bucket, lease, space, &to_delete).await?;
-    while delete_dropped_files(store, bucket, lease, space).await? {}
+    while delete_dropped_files(store, bucket, lease, space, u64::MAX).await? {}
     for _ in 0..LOOKS {
         let listed = bucket.list_files(space).await?;
         let left = listed.iter().map(|file| file.place);
@@ -71,6 +72,7 @@ pub async fn delete_space(
     while !store.delete_some(lease, space).await? {}
     bucket.delete_purge_record(space).await?;
     store.end_deleting(lease, space).await?;
+    bucket.deletions().record(DeletionKind::Space, 1);
     Ok(true)
 }
 

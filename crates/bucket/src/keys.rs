@@ -57,6 +57,12 @@ pub(crate) fn writer_record(space: &ContentId, writer: &WriterId) -> String {
     format!("{WRITERS}/{space}/{}{DOCUMENT}", hex::encode(writer))
 }
 
+/// Immutable revisions of subscription documents, in a folder per subscription.
+pub(crate) const REVISIONS: &str = "host/revisions";
+
+/// Copies of unreadable documents that had to be replaced.
+pub(crate) const QUARANTINE: &str = "host/quarantine";
+
 /// Notes that spaces are being deleted.
 pub(crate) const PURGE: &str = "host/purge";
 

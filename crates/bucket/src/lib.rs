@@ -14,6 +14,7 @@ mod check;
 mod checkpoint;
 mod compact;
 mod delete;
+mod deletion_log;
 mod error;
 mod files;
 mod flush;
@@ -36,11 +37,13 @@ pub use archive::{
 };
 pub use bucket::{Bucket, ListedSegment, MAX_SEGMENT_BYTES};
 pub use came::Came;
+pub use came::parse_segment;
 pub use carried::{Carried, list_space};
 pub use check::{Check, CheckError};
 pub use checkpoint::CheckpointStatus;
 pub use compact::{Compacted, Compaction};
 pub use delete::delete_space;
+pub use deletion_log::{DeletionKind, DeletionLog};
 pub use error::BucketError;
 pub use files::{FILE_PART, FilePlace, ListedFile, adopt_files, delete_dropped_files};
 pub use flush::{FlushError, Flushed, flush_space, own_writers, store_writer};
@@ -57,5 +60,5 @@ pub use reconciliation::{
 };
 pub use remote::RemoteBucket;
 pub use segmenter::{DEFAULT_SEGMENT_BYTES, PackedSegment, Segmenter};
-pub use subscriptions::{delete_document, document_subscription};
+pub use subscriptions::{SubscriptionBackup, delete_document, document_subscription};
 pub use unflushed::{FlushPolicy, Unflushed};

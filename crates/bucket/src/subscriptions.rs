@@ -1,31 +1,78 @@
-//! The bucket's copies of subscriptions (08 §14.2).
+//! Subscription backups (08 §14.2), safe against stalled writers without conditional requests.
+//!
+//! Each revision has its own key, a deletion is a tombstone, and readers take the highest. A late request
+//! can therefore only add or remove a superseded object. The protocol's key holds a copy of the latest
+//! revision, called the head.
 
-use futures::StreamExt;
-use futures::stream::BoxStream;
-use hosting::document::{self, BucketSecret, SUBSCRIPTIONS, document_name, may_replace};
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+use hosting::document::{self, BucketSecret, SUBSCRIPTIONS, document_name, merge};
 use hosting::subscription::{Subscription, SubscriptionId};
-use store::Subscriptions;
+use store::{StoreError, Subscriptions};
 
 use crate::bucket::{Bucket, READS};
 use crate::carried::up_to_an_error;
+use crate::deletion_log::DeletionKind;
 use crate::error::BucketError;
 use crate::flush::FlushError;
+use crate::keys::REVISIONS;
 
-/// No subscription of ours is larger; a larger object is none.
+/// A larger object is not read.
 const MAX_SUBSCRIPTION_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Documents read at once while they are listed.
-const READS_AT_ONCE: usize = 16;
+/// Documents read concurrently during a listing.
+const CONCURRENT_READS: usize = 16;
 
-/// Has the bucket know a subscription as it is, and notes in the store that it does. False, and
-/// nothing is noted, where the bucket knows a later revision: the database was brought back from
-/// before it.
-///
-/// `nonce` is random, and never used again. Whoever calls this for one subscription does so one
-/// call after the other, whichever process it is: of two at once the older may stay.
+const UNREADABLE: BucketError =
+    BucketError::BadDocument("expected a subscription that this host sealed");
+
+/// The latest state of a subscription in the bucket.
+#[derive(Clone, Debug, PartialEq)]
+pub enum SubscriptionBackup {
+    /// It was never backed up.
+    Missing,
+    /// It was deleted at this revision.
+    Deleted(u64),
+    /// Its latest revision.
+    Present(Box<Subscription>),
+    /// The latest document, of this revision if known, is damaged or has an unknown format.
+    Unreadable(Option<u64>),
+}
+
+impl SubscriptionBackup {
+    /// What `row` must become before it may replace this backup; `None` if it may as it is.
+    ///
+    /// # Errors
+    /// The store's.
+    pub async fn merge_into(
+        &self,
+        row: &Subscription,
+        store: &dyn Subscriptions,
+    ) -> Result<Option<Subscription>, StoreError> {
+        Ok(match self {
+            Self::Present(backup) if **backup != *row => {
+                let lower = row.revision.min(backup.revision);
+                let is_linear = store.is_documented(&row.id, lower).await?;
+                Some(merge(row, backup, is_linear)).filter(|merged| merged != row)
+            }
+            // The row may have been paid since; the sweep decides again.
+            Self::Deleted(revision) if *revision >= row.revision => Some(Subscription {
+                revision: revision.saturating_add(1),
+                ..row.clone()
+            }),
+            _ => None,
+        })
+    }
+}
+
+/// Backs up a subscription and records that in the store. Returns false, having written nothing, if the
+/// bucket has changes that `subscription` lacks. `nonce` must be random and never reused.
 ///
 /// # Errors
-/// [`FlushError`]. What was to be written still is ([`Subscriptions::subscriptions_to_document`]).
+/// The store's or the bucket's. The backup stays pending.
 pub async fn document_subscription(
     store: &dyn Subscriptions,
     bucket: &Bucket,
@@ -33,19 +80,33 @@ pub async fn document_subscription(
     nonce: [u8; 12],
     subscription: &Subscription,
 ) -> Result<bool, FlushError> {
-    let is_put = bucket.put_subscription(secret, nonce, subscription).await?;
-    if is_put {
-        let revision = subscription.revision;
-        store.mark_documented(&subscription.id, revision).await?;
+    let (id, revision) = (subscription.id, subscription.revision);
+    let history = History { bucket, secret, id };
+    let entry = Entry {
+        revision,
+        is_tombstone: false,
+    };
+    let backup = bucket.subscription_backup(&id, secret).await?;
+    match backup {
+        SubscriptionBackup::Unreadable(Some(latest)) if latest > revision => return Ok(false),
+        SubscriptionBackup::Unreadable(Some(latest)) if latest == revision => {
+            bucket.quarantine(&history.key(entry)).await?;
+        }
+        _ if backup.merge_into(subscription, store).await?.is_some() => return Ok(false),
+        _ => {}
     }
-    Ok(is_put)
+    let document = document::write(subscription, Some((secret, nonce)));
+    let document = document.map_err(|_| BucketError::BadDocument("expected less to seal"))?;
+    history.append(entry, document.into()).await?;
+    store.mark_documented(&id, revision).await?;
+    Ok(true)
 }
 
-/// Has the bucket know a subscription no more that was forgotten at `revision`, and notes in the
-/// store that it doesn't. A document of a later revision stays: the subscription was made again.
+/// Deletes the backup of a subscription that was swept at `revision`, and records that in the store.
+/// A newer or unreadable backup is kept.
 ///
 /// # Errors
-/// [`FlushError`]. What was to be deleted still is ([`Subscriptions::documents_to_delete`]).
+/// The store's or the bucket's. The deletion stays pending.
 pub async fn delete_document(
     store: &dyn Subscriptions,
     bucket: &Bucket,
@@ -53,102 +114,220 @@ pub async fn delete_document(
     id: &SubscriptionId,
     revision: u64,
 ) -> Result<(), FlushError> {
-    let name = document_name(id);
-    let there = bucket.subscription_revision(&name, secret).await?;
-    if there.is_none_or(|there| may_replace(there, revision)) {
-        bucket.delete(&name).await?;
+    match bucket.subscription_backup(id, secret).await? {
+        SubscriptionBackup::Present(backup) if backup.revision > revision => {}
+        SubscriptionBackup::Unreadable(_) => {
+            tracing::warn!("keeping the unreadable backup of a swept subscription");
+        }
+        _ => {
+            let history = History {
+                bucket,
+                secret,
+                id: *id,
+            };
+            let tombstone = Entry {
+                revision,
+                is_tombstone: true,
+            };
+            history.append(tombstone, Bytes::from_static(b"{}")).await?;
+            bucket
+                .deletions()
+                .record(DeletionKind::SubscriptionBackup, 1);
+        }
     }
-    Ok(store.mark_document_deleted(id).await?)
+    Ok(store.mark_document_deleted(id, revision).await?)
 }
 
 impl Bucket {
-    /// The subscriptions that the bucket has, in no order. A document that can't be read is an item
-    /// of its own, [`BucketError::BadDocument`], and the rest follows; after any other error nothing
-    /// does.
+    /// The latest revision of every subscription, in no order. An unreadable one yields
+    /// [`BucketError::BadDocument`] and the stream continues; any other error ends it.
     pub fn list_subscriptions<'a>(
         &'a self,
         secret: &'a BucketSecret,
     ) -> BoxStream<'a, Result<Subscription, BucketError>> {
-        let listed = self.list(SUBSCRIPTIONS);
-        let read = listed.map(async |object| {
-            let object = match object {
-                Ok(object) => object,
-                Err(error) => return Some(Err(error)),
-            };
-            let name = object.location.filename()?;
-            let name = format!("{SUBSCRIPTIONS}/{name}");
-            match self.read_subscription(&name, secret).await {
-                // Gone since it was listed.
-                Err(BucketError::NotFound) => None,
-                read => Some(read),
-            }
-        });
-        let found = read.buffer_unordered(READS_AT_ONCE);
-        up_to_an_error(found.filter_map(async |read| read).boxed())
+        let found = stream::once(self.latest_entries())
+            .map_ok(|latest| stream::iter(latest).map(Ok))
+            .try_flatten()
+            .map_ok(move |(id, latest)| async move {
+                let history = History {
+                    bucket: self,
+                    secret,
+                    id,
+                };
+                match history.resolve(latest).await? {
+                    SubscriptionBackup::Present(subscription) => Ok(Some(*subscription)),
+                    SubscriptionBackup::Unreadable(_) => Err(UNREADABLE),
+                    SubscriptionBackup::Missing | SubscriptionBackup::Deleted(_) => Ok(None),
+                }
+            })
+            .try_buffer_unordered(CONCURRENT_READS);
+        up_to_an_error(found.filter_map(async |read| read.transpose()).boxed())
     }
 
-    /// The bucket's copy of a subscription.
+    /// The latest state of one subscription.
     ///
     /// # Errors
-    /// [`BucketError::NotFound`] if there is none, [`BucketError::BadDocument`] if it is unreadable, or the
-    /// bucket's failure.
-    pub async fn get_subscription(
+    /// The bucket's.
+    pub async fn subscription_backup(
         &self,
         id: &SubscriptionId,
         secret: &BucketSecret,
-    ) -> Result<Subscription, BucketError> {
-        self.read_subscription(&document_name(id), secret).await
+    ) -> Result<SubscriptionBackup, BucketError> {
+        let history = History {
+            bucket: self,
+            secret,
+            id: *id,
+        };
+        history.resolve(history.entries().await?.pop()).await
     }
 
-    /// A subscription's document, read again where it came damaged.
-    async fn read_subscription(
-        &self,
-        name: &str,
-        secret: &BucketSecret,
-    ) -> Result<Subscription, BucketError> {
-        for _ in 0..READS {
-            let document = self.get(name, MAX_SUBSCRIPTION_BYTES).await?;
-            let read = document.and_then(|it| document::read(name, &it, secret).ok());
-            if let Some(there) = read {
-                return Ok(there);
+    /// Every subscription's highest entry; `None` if it has only a head, as in a reference host's bucket.
+    async fn latest_entries(&self) -> Result<BTreeMap<SubscriptionId, Option<Entry>>, BucketError> {
+        let mut latest = BTreeMap::new();
+        let mut heads = self.list(SUBSCRIPTIONS);
+        while let Some(head) = heads.try_next().await? {
+            let name = head.location.filename();
+            let id = name.and_then(|name| parse_id(name.strip_suffix(".json")?));
+            latest.extend(id.map(|id| (id, None)));
+        }
+        let mut objects = self.list(REVISIONS);
+        while let Some(object) = objects.try_next().await? {
+            let mut parts = object.location.as_ref().rsplit('/');
+            let entry = parts.next().and_then(Entry::parse);
+            if let Some(id) = parts.next().and_then(parse_id) {
+                let highest = latest.entry(id).or_default();
+                *highest = entry.max(*highest);
             }
         }
-        Err(BucketError::BadDocument(
-            "expected a subscription that this host sealed",
+        Ok(latest)
+    }
+}
+
+/// The colon is the only character of an id that keys escape.
+fn parse_id(encoded: &str) -> Option<SubscriptionId> {
+    SubscriptionId::parse(&encoded.replace("%3A", ":")).ok()
+}
+
+/// One object of a [`History`]. A tombstone sorts after the revision it deletes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Entry {
+    revision: u64,
+    is_tombstone: bool,
+}
+
+impl Entry {
+    fn parse(name: &str) -> Option<Entry> {
+        let (revision, extension) = name.split_once('.')?;
+        let entry = Entry {
+            revision: revision.parse().ok()?,
+            is_tombstone: extension == "deleted",
+        };
+        (entry.name() == name).then_some(entry)
+    }
+
+    fn name(self) -> String {
+        let extension = if self.is_tombstone { "deleted" } else { "json" };
+        format!("{}.{extension}", self.revision)
+    }
+}
+
+/// The objects of one subscription.
+struct History<'a> {
+    bucket: &'a Bucket,
+    secret: &'a BucketSecret,
+    id: SubscriptionId,
+}
+
+impl History<'_> {
+    fn folder(&self) -> String {
+        format!("{REVISIONS}/{}", self.id.to_string().replace(':', "%3A"))
+    }
+
+    fn key(&self, entry: Entry) -> String {
+        format!("{}/{}", self.folder(), entry.name())
+    }
+
+    /// In ascending order.
+    async fn entries(&self) -> Result<Vec<Entry>, BucketError> {
+        let objects: Vec<_> = self.bucket.list(&self.folder()).try_collect().await?;
+        let names = objects.iter().filter_map(|it| it.location.filename());
+        let mut entries: Vec<Entry> = names.filter_map(Entry::parse).collect();
+        entries.sort_unstable();
+        Ok(entries)
+    }
+
+    /// Reads one document, retrying in case it was damaged in transit.
+    async fn read(&self, key: &str) -> Result<SubscriptionBackup, BucketError> {
+        let name = document_name(&self.id);
+        for _ in 0..READS {
+            let bytes = match self.bucket.get(key, MAX_SUBSCRIPTION_BYTES).await {
+                Err(BucketError::NotFound) => return Ok(SubscriptionBackup::Missing),
+                bytes => bytes?,
+            };
+            if let Some(read) = bytes.and_then(|it| document::read(&name, &it, self.secret).ok()) {
+                return Ok(SubscriptionBackup::Present(Box::new(read)));
+            }
+        }
+        Ok(SubscriptionBackup::Unreadable(None))
+    }
+
+    /// The later of the head and the highest listed entry. The head covers for a stale listing.
+    async fn resolve(&self, latest: Option<Entry>) -> Result<SubscriptionBackup, BucketError> {
+        let head = self.read(&document_name(&self.id)).await?;
+        let Some(latest) = latest else {
+            return Ok(head);
+        };
+        if let SubscriptionBackup::Present(it) = &head
+            && (it.revision, false) >= (latest.revision, latest.is_tombstone)
+        {
+            return Ok(head);
+        }
+        if latest.is_tombstone {
+            return Ok(SubscriptionBackup::Deleted(latest.revision));
+        }
+        Ok(match self.read(&self.key(latest)).await? {
+            present @ SubscriptionBackup::Present(_) => present,
+            _ => SubscriptionBackup::Unreadable(Some(latest.revision)),
+        })
+    }
+
+    /// Writes an entry, updates the head, and removes superseded entries.
+    async fn append(&self, mut entry: Entry, mut bytes: Bytes) -> Result<(), BucketError> {
+        let (bucket, head) = (self.bucket, document_name(&self.id));
+        bucket.checkpoint().await?;
+        bucket.put(&self.key(entry), bytes.clone()).await?;
+        let superseded = loop {
+            let is_unreadable = self.is_unreadable(&head).await?;
+            if !entry.is_tombstone {
+                if is_unreadable {
+                    bucket.quarantine(&head).await?;
+                }
+                bucket.put(&head, bytes).await?;
+            } else if !is_unreadable {
+                bucket.delete(&head).await?;
+            }
+            let entries = self.entries().await?;
+            match entries.last() {
+                // Another process overtook this one, which may just have clobbered its head.
+                Some(latest) if *latest > entry => entry = *latest,
+                _ => break entries,
+            }
+            let latest = bucket.get(&self.key(entry), MAX_SUBSCRIPTION_BYTES).await?;
+            bytes = latest.ok_or(UNREADABLE)?;
+        };
+        for old in superseded {
+            let key = self.key(old);
+            if old < entry && (old.is_tombstone || !self.is_unreadable(&key).await?) {
+                bucket.delete(&key).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn is_unreadable(&self, key: &str) -> Result<bool, BucketError> {
+        Ok(matches!(
+            self.read(key).await?,
+            SubscriptionBackup::Unreadable(_)
         ))
-    }
-
-    /// Writes a subscription's document, sealed, unless the bucket has one of a later revision;
-    /// says whether it did.
-    async fn put_subscription(
-        &self,
-        secret: &BucketSecret,
-        nonce: [u8; 12],
-        subscription: &Subscription,
-    ) -> Result<bool, BucketError> {
-        let name = document_name(&subscription.id);
-        let there = self.subscription_revision(&name, secret).await?;
-        if there.is_some_and(|there| !may_replace(there, subscription.revision)) {
-            return Ok(false);
-        }
-        let document = document::write(subscription, Some((secret, nonce)));
-        let document = document.map_err(|_| BucketError::BadDocument("expected less to seal"))?;
-        self.checkpoint().await?;
-        self.put(&name, document).await?;
-        Ok(true)
-    }
-
-    /// Of which revision a document is; `None` where there is none, or one that can't be read,
-    /// which is no reason to leave it so.
-    async fn subscription_revision(
-        &self,
-        name: &str,
-        secret: &BucketSecret,
-    ) -> Result<Option<u64>, BucketError> {
-        match self.read_subscription(name, secret).await {
-            Ok(there) => Ok(Some(there.revision)),
-            Err(BucketError::NotFound | BucketError::BadDocument(_)) => Ok(None),
-            Err(error) => Err(error),
-        }
     }
 }

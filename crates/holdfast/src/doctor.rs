@@ -299,11 +299,14 @@ impl Storage {
         let Some(database) = &self.database else {
             return Ok(Finding::Ok("no database to compare with".to_owned()));
         };
-        let skew = now.abs_diff(database.hosting().database_clock().await?);
-        if skew > 60 {
-            bail!("differs from the database's by {skew} s: synchronize both with NTP");
+        match store::check_clock(&**database.store(), now)
+            .await?
+            .problem()
+        {
+            None => Ok(Finding::Ok("agrees with the database".to_owned())),
+            Some(skew @ store::ClockProblem::Skew(_)) => bail!(skew),
+            Some(problem) => Ok(Finding::Warn(problem.to_string())),
         }
-        Ok(Finding::Ok("agrees with the database".to_owned()))
     }
 
     async fn close(self) {

@@ -193,7 +193,9 @@ impl Host {
         };
         let holder = process.holder();
         let is_paused = is_paused(&config.data).map_err(HostError::Paused)?;
-        let documents = bucket.clone();
+        let documents = bucket
+            .clone()
+            .with_deletion_log(worker_metrics.deletions.clone());
         let policy = match policy {
             Some(policy) => Some(Policy {
                 charges_since: charges_since(&database, policy.is_free).await?,
@@ -239,6 +241,7 @@ impl Host {
                     clock: seconds_since_1970,
                     due,
                     metrics: job_metrics,
+                    retention: worker.retention_clock(),
                     has_others: database.is_shared(),
                     is_in_charge: in_charge(&worker),
                     spaces_changed: has_look(&worker),
@@ -420,8 +423,9 @@ fn reachable(address: SocketAddr) -> SocketAddr {
 }
 
 async fn charges_since(database: &Database, is_free: bool) -> Result<u64, StoreError> {
-    let hosting = database.hosting();
-    hosting.note_terms(is_free, seconds_since_1970()).await
+    // A clock that was set back must not shorten the grace period.
+    let clock = store::check_clock(&**database.store(), seconds_since_1970()).await?;
+    database.hosting().note_terms(is_free, clock.latest()).await
 }
 
 /// One process of a host writes what belongs to no shard: the one that holds the first.

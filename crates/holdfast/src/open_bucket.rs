@@ -58,7 +58,7 @@ pub async fn open_bucket(config: &Config) -> Result<Bucket, OpenBucketError> {
         OpenBucketError::Writer { path, source }
     })?;
     let folder = FolderStore::open(config.bucket_folder(), &writer).await?;
-    Ok(Bucket::new(Arc::new(folder), "")?)
+    Ok(Bucket::in_folder(Arc::new(folder))?)
 }
 
 /// The bucket, for a command that runs beside the host, or without one.

@@ -307,6 +307,11 @@ impl<'a> Merge<'a> {
         let mut count = 0;
         for space in self.bucket.purges().await? {
             match self.bucket.get_carried(&space).await {
+                Err(BucketError::NotFound) if !self.bucket.may_resume_purge(&space).await? => {
+                    tracing::warn!(
+                        "keeping a space whose marker in host/purge/ is unreadable or outdated"
+                    );
+                }
                 Err(BucketError::NotFound) => {
                     count +=
                         u64::from(go_on_deleting(self.store, self.lease(&space), space).await?);

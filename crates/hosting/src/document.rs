@@ -67,10 +67,34 @@ pub fn document_name(id: &SubscriptionId) -> String {
     format!("{SUBSCRIPTIONS}/{id}.json")
 }
 
-/// Whether a document may take the place of the one there is: the bucket's copy never goes back.
-/// Both are [`Subscription::revision`].
-pub fn may_replace(there: u64, new: u64) -> bool {
-    new >= there
+/// Merges a subscription's database row with its backup. Returns `row` if the backup adds nothing.
+///
+/// `is_linear` says that the database recorded a backup of the lower of the two revisions, so the higher
+/// one descends from it. Otherwise they may have diverged after a database rollback, and the result keeps
+/// the paid time of both.
+pub fn merge(row: &Subscription, backup: &Subscription, is_linear: bool) -> Subscription {
+    let (newer, older) = match backup.revision > row.revision {
+        true => (backup, row),
+        false => (row, backup),
+    };
+    let is_tie = row.revision == backup.revision;
+    let mut merged = newer.clone();
+    if row == backup || (is_linear && !is_tie) {
+        return merged;
+    }
+    merged.paid_until = newer.paid_until.max(older.paid_until);
+    // Neither side saw the other's attachment, so its absence is not a detach.
+    if is_tie || row.since != backup.since {
+        merged.quota = newer.quota.or(older.quota);
+        if newer.asks_by().is_none() {
+            merged.carry.clone_from(&older.carry);
+            merged.pass.clone_from(&older.pass);
+        }
+    }
+    if is_tie || merged != *newer {
+        merged.revision += 1;
+    }
+    merged
 }
 
 /// A subscription's document. What lets anyone take part in the spaces carried, and what tells of

@@ -59,11 +59,6 @@ pub trait AuditTrail: Send + Sync + 'static {
     ) -> Result<Vec<AuditEntry>, StoreError>;
 }
 
-/// The time before which calls are forgotten when one comes at `now`.
-pub(crate) fn forget_before(now: u64) -> i64 {
-    to_integer(now.saturating_sub(AUDIT_SECONDS))
-}
-
 /// Before which number a page begins.
 pub(crate) fn page_start(before: Option<u64>) -> i64 {
     before.map_or(i64::MAX, to_integer)

@@ -16,11 +16,13 @@
 mod around;
 mod audit;
 mod batch;
+mod clock;
 mod codec;
 mod failure;
 mod files;
 mod folder;
 mod holding;
+mod lease;
 pub mod postgres;
 mod proving;
 mod reader;
@@ -49,8 +51,10 @@ use minca_sync::shallow::Depth;
 
 pub use around::{Answer, Around, Step, StepKind, StoreAround};
 pub use audit::{AUDIT_SECONDS, AuditEntry, AuditTrail, AuditedCall, CallEnd};
+pub use clock::{ClockProblem, ClockState, ClockStatus, ClockStore, RetentionClock, check_clock};
 pub use files::{DroppedFile, FileUpload, KeptFile};
 pub use folder::{make_folder, sync_folder};
+pub use lease::{Holder, Lease, Shard, TakeLease};
 pub use postgres::{PostgresReader, PostgresStore};
 pub use proving::Tally;
 pub use reader::{HeldSpace, SpaceReader};
@@ -68,38 +72,6 @@ pub use subscriptions::{
 
 /// After so many segments of a store writer, the small ones are worth putting together.
 pub(crate) const SEGMENTS_TO_COMPACT: u64 = 64;
-
-/// One of the parts that the spaces of a deployment are divided into. A space's
-/// shard is a hash of its id; how many there are is the store's (SQLite: 1).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Shard(pub u32);
-
-/// A process that may hold leases: 16 random bytes drawn when it starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Holder(pub [u8; 16]);
-
-/// The right to write one shard, until it runs out or the term is raised.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lease {
-    /// The shard it gives.
-    pub shard: Shard,
-    /// Whose it is.
-    pub holder: Holder,
-    /// Raised by one with every take-over; fences every write.
-    pub term: u64,
-}
-
-/// The answer to asking for a lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TakeLease {
-    /// It is the asker's now.
-    Taken(Lease),
-    /// Another holder has it.
-    HeldByOther {
-        /// For this long yet by the database's clock, unless it is prolonged or given back.
-        runs_out_in: Duration,
-    },
-}
 
 /// A space the host is to hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -228,7 +200,7 @@ pub enum BatchError {
 
 /// Where a host's entries live. One conformance suite runs against every kind.
 #[async_trait]
-pub trait Store: Send + Sync + 'static {
+pub trait Store: ClockStore + Send + Sync + 'static {
     /// How many shards spaces are divided into.
     fn shards(&self) -> u32;
 
@@ -531,19 +503,21 @@ pub trait Store: Send + Sync + 'static {
         space: &ContentId,
         id: &FileId,
     ) -> Result<(), StoreError>;
-    /// Spaces of a shard with files to be deleted from the bucket, the longest waiting first.
+    /// Spaces of a shard with files dropped by `cutoff` (seconds since 1970) or lost, oldest first.
     async fn spaces_with_dropped_files(
         &self,
         shard: Shard,
+        cutoff: u64,
         limit: usize,
     ) -> Result<Vec<ContentId>, StoreError>;
-    /// Begins to delete files of a space, at most `limit`, the longest waiting first. Those whose
+    /// Begins to delete a space's files dropped by `cutoff`, at most `limit`, oldest first. Those whose
     /// deletion was begun and not ended come again. Of a space that is being deleted these are all
     /// of which there is something in the bucket.
     async fn begin_deleting_files(
         &self,
         lease: &Lease,
         space: &ContentId,
+        cutoff: u64,
         limit: usize,
     ) -> Result<Vec<DroppedFile>, StoreError>;
     /// Notes that files are gone from the bucket. One that versions came to name meanwhile is to

@@ -127,7 +127,8 @@ pub trait Subscriptions: Send + Sync + 'static {
 
     /// Takes in subscriptions that are known from the bucket, each with what it asks for by itself, in
     /// one step. Of that, what was never held here is to be read back. A subscription that
-    /// is here already stays as it is, and one that was forgotten stays so. Says how many were taken in.
+    /// is here already stays as it is, and one swept at that revision or later stays deleted.
+    /// Says how many were taken in.
     async fn restore_subscriptions(
         &self,
         known: &[(Subscription, Option<NewSpace>)],
@@ -170,8 +171,12 @@ pub trait Subscriptions: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<(SubscriptionId, u64)>, StoreError>;
 
-    /// Notes that a forgotten subscription's document is gone from the bucket.
-    async fn mark_document_deleted(&self, id: &SubscriptionId) -> Result<(), StoreError>;
+    /// Records that the backup of a subscription swept at `revision` needs no more deleting.
+    async fn mark_document_deleted(
+        &self,
+        id: &SubscriptionId,
+        revision: u64,
+    ) -> Result<(), StoreError>;
 
     /// Notes whether the host is free. Says since when it charges if it was free before, in seconds
     /// since 1970; 0 if it always did, as far as this database knows. `now` is the same.

@@ -1,5 +1,6 @@
 //! What a worker counts (08 §21). No label names a space, a DID or an address.
 
+use bucket::DeletionLog;
 use engine::{Answer, Count};
 use jobs::JobMetrics;
 use prometheus::{
@@ -55,8 +56,10 @@ pub struct WorkerMetrics {
     pub paused: IntGauge,
     /// Spaces whose segments were rewritten where that was worth it: `done`, `failed`.
     pub compactions: IntCounterVec,
-    /// Spaces deleted from the database and the bucket.
-    pub deleted: IntCounter,
+    /// Deletions by kind.
+    pub deletions: DeletionLog,
+    /// Seconds by which the retention clock holds deletions back.
+    pub clock_lag: IntGauge,
     /// Passes of carry spaces that were read: `counts`, `none` (any more), `unreadable`.
     pub passes: IntCounterVec,
     /// Spaces proven in the background: `good`, `differs`, `failed`, `too_large`.
@@ -193,9 +196,10 @@ impl WorkerMetrics {
                 "Spaces whose segments were looked through and rewritten where that was worth it",
                 "outcome",
             )?,
-            deleted: IntCounter::new(
-                "minca_host_deleted_spaces_total",
-                "Spaces deleted from the database and the bucket.",
+            deletions: DeletionLog::register(registry)?,
+            clock_lag: IntGauge::new(
+                "minca_host_retention_clock_lag_seconds",
+                "Time by which deletions are held back after a clock jump or downtime",
             )?,
             passes: counters(
                 "minca_host_passes_total",
@@ -257,7 +261,7 @@ impl WorkerMetrics {
         registry.register(Box::new(metrics.segments.clone()))?;
         registry.register(Box::new(metrics.paused.clone()))?;
         registry.register(Box::new(metrics.compactions.clone()))?;
-        registry.register(Box::new(metrics.deleted.clone()))?;
+        registry.register(Box::new(metrics.clock_lag.clone()))?;
         registry.register(Box::new(metrics.passes.clone()))?;
         registry.register(Box::new(metrics.proofs.clone()))?;
         registry.register(Box::new(metrics.oldest_proof.clone()))?;

@@ -7,7 +7,7 @@ use bucket::Bucket;
 use engine::Millis;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use store::{Lease, Shard, Store};
+use store::{Lease, RetentionClock, Shard, Store};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -34,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) node: Did,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) bucket: Bucket,
+    pub(crate) retention: Arc<RetentionClock>,
     pub(crate) committer: Committer,
     pub(crate) pool: VerifyPool,
     /// Where long messages are parsed.

@@ -6,7 +6,9 @@ use bucket::{Bucket, FlushPolicy, have_read_back};
 use link::channel::WorkerEnd;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use store::{CarriedSpace, Holder, Lease, NewSpace, Shard, Store, StoreAround, StoreError};
+use store::{
+    CarriedSpace, Holder, Lease, NewSpace, RetentionClock, Shard, Store, StoreAround, StoreError,
+};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -112,10 +114,16 @@ impl Worker {
             around: Heard(Arc::clone(&log)),
         };
         let store: Arc<dyn Store> = Arc::new(heard);
+        let retention = Arc::new(RetentionClock::new(
+            Arc::clone(&store) as _,
+            seconds_since_1970,
+        ));
+        // Before any deadline is set.
+        retention.read().await?;
         let count = metrics.shards.clone();
         let carrying = stores
             .hosting
-            .map(|hosting| Carrying::new(hosting, Arc::clone(&log)));
+            .map(|hosting| Carrying::new(hosting, Arc::clone(&log), Arc::clone(&retention)));
         let carrying = carrying.map(Arc::new);
         let keeper = Keeper::start(
             Arc::clone(&store),
@@ -147,7 +155,8 @@ impl Worker {
             config,
             node,
             store,
-            bucket,
+            bucket: bucket.with_deletion_log(metrics.deletions.clone()),
+            retention,
             committer,
             pool,
             yielding: Arc::new(YieldingThreads::start()?),
@@ -198,6 +207,11 @@ impl Worker {
                 .unwrap_or_else(|| "waiting for a database lease".to_owned()));
         }
         Ok(())
+    }
+
+    /// The clock that deletion deadlines are compared with.
+    pub fn retention_clock(&self) -> Arc<RetentionClock> {
+        Arc::clone(&self.shared.retention)
     }
 
     /// Whether it holds this shard.

@@ -11,8 +11,8 @@ use crate::flush::FlushError;
 /// Files deleted in one step: with their chunk lists, as many objects as one request takes.
 const AT_ONCE: usize = 500;
 
-/// Deletes files of a space that the store says are to go, and gives up their uploads. False once
-/// there was nothing to delete. Cut short anywhere, it is called again.
+/// Deletes files of a space dropped no later than `cutoff` (seconds since 1970), and aborts their uploads.
+/// False once there was nothing to delete. Cut short anywhere, it is called again.
 ///
 /// # Errors
 /// The store or the bucket did not answer, or the lease is over.
@@ -21,8 +21,11 @@ pub async fn delete_dropped_files(
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,
+    cutoff: u64,
 ) -> Result<bool, FlushError> {
-    let dropped = store.begin_deleting_files(lease, space, AT_ONCE).await?;
+    let dropped = store
+        .begin_deleting_files(lease, space, cutoff, AT_ONCE)
+        .await?;
     if dropped.is_empty() {
         return Ok(false);
     }

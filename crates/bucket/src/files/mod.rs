@@ -20,6 +20,7 @@ use object_store::PutPayload;
 use store::KeptFile;
 
 use crate::bucket::Bucket;
+use crate::deletion_log::DeletionKind;
 use crate::error::BucketError;
 use crate::keys::{self, WriterId};
 
@@ -146,7 +147,9 @@ impl Bucket {
         let objects = places
             .iter()
             .flat_map(|place| [keys::file(place), keys::chunk_list(place)]);
-        self.delete_all(objects, keys::FILES).await
+        self.delete_all(objects, keys::FILES).await?;
+        self.deletions().record(DeletionKind::File, places.len());
+        Ok(())
     }
 }
 

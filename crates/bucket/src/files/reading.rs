@@ -79,7 +79,7 @@ impl Bucket {
     }
 
     /// How many bytes the object of a file has; `None` if there is none.
-    pub(super) async fn file_size(&self, place: &FilePlace) -> Result<Option<u64>, BucketError> {
+    pub(crate) async fn file_size(&self, place: &FilePlace) -> Result<Option<u64>, BucketError> {
         let path = self.path(&keys::file(place));
         let found = self.store().head(&path).await;
         match found.map_err(|error| BucketError::of(error, &path)) {

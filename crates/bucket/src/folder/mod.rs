@@ -72,7 +72,7 @@ impl FolderStore {
     /// Opens a folder, making it if it is missing, and removes what `writer` left
     /// unfinished in it when it last ended: all but uploads in parts that have a name
     /// ([`MultipartStore`](object_store::multipart::MultipartStore)), which any writer goes on with.
-    /// Of those the ones nothing was put of for a week are removed. No two programs (or two stores in one)
+    /// No two programs (or two stores in one)
     /// may have the folder open under one writer's name at the same time.
     pub async fn open(
         path: impl Into<PathBuf>,

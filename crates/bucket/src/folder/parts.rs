@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -41,7 +41,6 @@ impl MultipartStore for FolderStore {
             getrandom::fill(&mut id).map_err(io::Error::other)?;
             let id = hex::encode(&id);
             let uploads = folder.root.child_or_new(UPLOADS.as_bytes())?;
-            remove_old(&uploads)?;
             uploads.create_file(&file_name(&id)?)?;
             uploads.sync()?;
             Ok(id)
@@ -143,17 +142,21 @@ fn forget(file: &File, offset: u64, length: u64) {
 #[cfg(not(target_os = "linux"))]
 fn forget(_: &File, _: u64, _: u64) {}
 
-/// Removes the uploads that nothing was put of for a week.
-pub(super) fn remove_abandoned(root: &Directory) -> io::Result<()> {
-    match root.child(UPLOADS.as_bytes())? {
-        Some(uploads) => remove_old(&uploads),
-        None => Ok(()),
+impl FolderStore {
+    /// Removes the uploads that have been idle for a week at `now` (seconds since 1970). Returns how many.
+    pub async fn expire_uploads(&self, now: u64) -> Result<usize> {
+        let folder = Arc::clone(&self.folder);
+        let oldest = now.saturating_sub(KEPT_FOR.as_secs());
+        let remove = move || match folder.root.child(UPLOADS.as_bytes())? {
+            Some(uploads) => remove_older(&uploads, oldest),
+            None => Ok(0),
+        };
+        blocking(&Path::from(UPLOADS), remove).await
     }
 }
 
-fn remove_old(uploads: &Directory) -> io::Result<()> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let oldest = now.unwrap_or_default().saturating_sub(KEPT_FOR).as_secs();
+fn remove_older(uploads: &Directory, oldest: u64) -> io::Result<usize> {
+    let mut removed = 0;
     for entry in uploads.entries()? {
         let Some(stat) = uploads.file_stat(&entry.name)? else {
             continue;
@@ -165,10 +168,10 @@ fn remove_old(uploads: &Directory) -> io::Result<()> {
         match uploads.remove_file(&entry.name) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             // Another program may do the same.
-            _ => {}
+            _ => removed += 1,
         }
     }
-    Ok(())
+    Ok(removed)
 }
 
 /// Where uploads are; without it there are none.

@@ -11,7 +11,6 @@ use object_store::PutPayload;
 use super::directory::Directory;
 use super::location::Location;
 use super::names::UNFINISHED;
-use super::parts;
 use super::writing::write_all_at;
 
 /// How often a directory may vanish under a write before that is an error. It
@@ -30,11 +29,9 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    /// Opens the folder and removes what this writer left unfinished, and uploads that nobody
-    /// went on with.
+    /// Opens the folder and removes what this writer left unfinished.
     pub(super) fn open(path: &std::path::Path, writer: &str) -> io::Result<Self> {
         let root = Directory::open_root(path)?;
-        parts::remove_abandoned(&root)?;
         let staging_name = format!("{writer}{UNFINISHED}");
         let staging = root.child_or_new(staging_name.as_bytes())?;
         for entry in staging.entries()? {

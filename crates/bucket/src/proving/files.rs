@@ -163,6 +163,17 @@ pub async fn mend_files(
                     Some(list) => bucket.put_chunk_list(&place, &list).await?,
                     None => store.lose_file(lease, space, &file.named.id).await?,
                 }
+                // A missing file may come back, as from a copy of the bucket: never queue its deletion.
+                if *fault == FileFault::Gone
+                    && bucket
+                        .file_size(&place)
+                        .await?
+                        .is_none_or(|size| size == file.named.size)
+                {
+                    store
+                        .end_deleting_files(lease, space, &[file.named])
+                        .await?;
+                }
             }
             What::FileNotInStore { file } => {
                 store

@@ -404,3 +404,29 @@ async fn errors_name_no_space_and_no_writer() {
         "{text}"
     );
 }
+
+#[tokio::test]
+async fn an_unreadable_or_outdated_purge_marker_is_ignored() {
+    let store: Arc<dyn Objects> = Arc::new(InMemory::new());
+    let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
+    let space = ContentId::of(b"space");
+    bucket.put_writer_record(&space, &WRITER, 1).await.unwrap();
+    for (marker, is_valid) in [
+        (json!("damaged"), false),
+        (json!({ "v": 2, "writers": [WRITER_TEXT] }), false),
+        (json!({ "v": 1, "writers": [] }), false),
+        (json!({ "v": 1, "writers": [WRITER_TEXT] }), true),
+    ] {
+        put(
+            &store,
+            &format!("host/purge/{space}.json"),
+            &marker.to_string(),
+        )
+        .await;
+        assert_eq!(
+            bucket.may_resume_purge(&space).await.unwrap(),
+            is_valid,
+            "{marker}"
+        );
+    }
+}

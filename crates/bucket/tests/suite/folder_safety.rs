@@ -471,12 +471,15 @@ async fn an_upload_with_a_name_outlives_its_writer_for_a_week() {
         file.set_modified(at).unwrap();
     };
     written(6);
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    assert_eq!(store.expire_uploads(now).await.unwrap(), 0);
     let store = open(folder.path()).await;
     assert!(keys(&store).await.is_empty());
     let put = store.put_part(&at, &upload, 0, "x".into()).await;
     let tag = put.unwrap();
     written(8);
     let store = open(folder.path()).await;
+    assert_eq!(store.expire_uploads(now).await.unwrap(), 1);
     assert!(!file.exists());
     let completed = store.complete_multipart(&at, &upload, vec![tag]);
     let completed = completed.await;
@@ -484,15 +487,6 @@ async fn an_upload_with_a_name_outlives_its_writer_for_a_week() {
         completed,
         Err(object_store::Error::NotFound { .. })
     ));
-
-    // One that never ends removes them too.
-    store.create_multipart(&at).await.unwrap();
-    let file = upload_in(folder.path());
-    let old = std::fs::File::options().write(true).open(&file).unwrap();
-    let long_ago = std::time::SystemTime::now() - A_DAY * 8;
-    old.set_modified(long_ago).unwrap();
-    store.create_multipart(&at).await.unwrap();
-    assert_ne!(upload_in(folder.path()), file);
 }
 
 #[tokio::test]

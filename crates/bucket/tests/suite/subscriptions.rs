@@ -1,12 +1,21 @@
 //! Subscriptions in the bucket, on a folder, with the vectors of part 08.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::Poll;
 
-use bucket::{Bucket, FlushError, FolderStore, document_subscription};
+use bucket::{
+    Bucket, FlushError, FolderStore, SubscriptionBackup, delete_document, document_subscription,
+};
+use futures::TryStreamExt;
 use hosting::document::{BucketSecret, read};
 use hosting::subscription::Subscription;
 use minca_record::file_name::encode_file_name;
 use minca_record::{base64url, hex};
+use object_store::ObjectStoreExt;
+use object_store::memory::InMemory;
+use object_store::path::Path;
+use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use serde_json::Value;
 use store::{NewSpace, SqliteStore, Store, SubscriptionChange, Subscriptions, Written};
 use tempfile::TempDir;
@@ -117,6 +126,9 @@ async fn a_damaged_copy_is_made_good() {
     std::fs::write(it.file(), &it.document[..it.document.len() / 2]).unwrap();
     assert!(it.write(&it.subscription).await.unwrap());
     assert_eq!(it.there(), it.document);
+    let quarantine = std::fs::read_dir(it.folder.path().join("bucket/host/quarantine"));
+    let copy = std::fs::read_to_string(quarantine.unwrap().next().unwrap().unwrap().path());
+    assert_eq!(copy.unwrap(), it.document[..it.document.len() / 2]);
 }
 
 #[tokio::test]
@@ -139,4 +151,108 @@ async fn what_the_bucket_or_the_store_didnt_take_still_waits() {
     let again = SqliteStore::open(&it.folder.path().join("data")).await;
     let waiting = again.unwrap().subscriptions_to_document(None, 9).await;
     assert_eq!(waiting.unwrap(), std::slice::from_ref(&it.subscription));
+}
+
+impl Setup {
+    fn at(&self, revision: u64) -> Subscription {
+        Subscription {
+            revision,
+            ..self.subscription.clone()
+        }
+    }
+
+    async fn apply(&self, revision: u64, deletes: bool) {
+        if deletes {
+            let id = &self.subscription.id;
+            delete_document(&self.store, &self.bucket, &self.secret, id, revision)
+                .await
+                .unwrap();
+        } else {
+            self.write(&self.at(revision)).await.unwrap();
+        }
+    }
+
+    async fn restorable(&self) -> Vec<u64> {
+        let listed = self.bucket.list_subscriptions(&self.secret);
+        listed.map_ok(|it| it.revision).try_collect().await.unwrap()
+    }
+}
+
+/// Lets a future issue one more request. True once it has finished.
+async fn step(mut future: Pin<&mut impl Future>) -> bool {
+    let mut is_polled = false;
+    std::future::poll_fn(|context| match std::mem::replace(&mut is_polled, true) {
+        true => Poll::Ready(false),
+        false => future.as_mut().poll(context).map(|_| true),
+    })
+    .await
+}
+
+/// The bucket is checked after every late request, which also covers a crash at that point.
+#[tokio::test]
+async fn a_leader_stalled_at_any_request_cannot_undo_its_successor() {
+    let (mut leader, mut former) = (Setup::new().await, Setup::new().await);
+    // The delay makes every request a point at which to stall.
+    let delay = std::time::Duration::from_millis(1);
+    let config = ThrottleConfig {
+        wait_get_per_call: delay,
+        wait_put_per_call: delay,
+        wait_list_per_call: delay,
+        wait_delete_per_call: delay,
+        ..ThrottleConfig::default()
+    };
+    let objects = Arc::new(ThrottledStore::new(InMemory::new(), config));
+    leader.bucket = Bucket::new(Arc::clone(&objects) as _, "").unwrap();
+    former.bucket = leader.bucket.clone();
+    let mut revision = 100;
+    for (former_deletes, leader_deletes) in [(false, false), (true, false), (false, true)] {
+        'stalls: for stall_at in 0.. {
+            revision += 10;
+            leader.apply(revision, false).await;
+            let mut late = pin!(former.apply(revision + 1, former_deletes));
+            for _ in 0..stall_at {
+                if step(late.as_mut()).await {
+                    break 'stalls;
+                }
+            }
+            leader.apply(revision + 2, leader_deletes).await;
+            let expected = (!leader_deletes).then_some(revision + 2);
+            while !step(late.as_mut()).await {
+                assert_eq!(leader.restorable().await, expected.as_slice());
+            }
+            let head = match objects.get(&Path::parse(&leader.name).unwrap()).await {
+                Ok(head) => head.bytes().await.ok(),
+                Err(_) => None,
+            };
+            let head = head.map(|it| read(&leader.name, &it, &leader.secret).unwrap().revision);
+            assert_eq!(head, expected, "stalled at {stall_at}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_subscription_recreated_below_its_tombstone_is_renumbered() {
+    let mut it = Setup::new().await;
+    it.bucket = Bucket::new(crate::support::on_garage(), "").unwrap();
+    it.apply(50, false).await;
+    it.apply(50, true).await;
+    assert!(!it.write(&it.at(3)).await.unwrap());
+    let backup = it
+        .bucket
+        .subscription_backup(&it.subscription.id, &it.secret)
+        .await
+        .unwrap();
+    assert_eq!(backup, SubscriptionBackup::Deleted(50));
+    let merged = backup.merge_into(&it.at(3), &it.store).await.unwrap();
+    assert!(it.write(&merged.unwrap()).await.unwrap());
+    assert_eq!(it.restorable().await, [51]);
+}
+
+#[tokio::test]
+async fn an_unreadable_document_is_never_deleted() {
+    let it = Setup::new().await;
+    it.apply(5, false).await;
+    std::fs::write(it.file(), r#"{"v":2}"#).unwrap();
+    it.apply(5, true).await;
+    assert_eq!(it.there(), r#"{"v":2}"#);
 }

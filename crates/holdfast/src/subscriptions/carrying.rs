@@ -64,7 +64,7 @@ impl Calls {
             let change = SubscriptionChange {
                 request: Some(&request),
                 asked: Some(&NewSpace::from(&carry_space.constitution)),
-                delete_at: request.now + End::Replaced.keeps_for(),
+                delete_at: self.hosting.upkeep.deadline(End::Replaced),
                 ..SubscriptionChange::new(&subscription, replaces)
             };
             if self.hosting.store.write_subscription(&change).await? != Written::Changed {
@@ -91,7 +91,7 @@ impl Calls {
             };
             let change = SubscriptionChange {
                 request: Some(&request),
-                delete_at: request.now + End::Detached.keeps_for(),
+                delete_at: self.hosting.upkeep.deadline(End::Detached),
                 ..SubscriptionChange::new(&subscription, replaces)
             };
             if store.write_subscription(&change).await? != Written::Changed {

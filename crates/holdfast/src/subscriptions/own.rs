@@ -90,7 +90,7 @@ impl Calls {
             }
             let change = SubscriptionChange {
                 asked: Some(&NewSpace::from(pass.space())),
-                delete_at: now + End::Replaced.keeps_for(),
+                delete_at: self.hosting.upkeep.deadline(End::Replaced),
                 ..SubscriptionChange::new(&subscription, replaces)
             };
             if store.write_subscription(&change).await? != Written::Changed {

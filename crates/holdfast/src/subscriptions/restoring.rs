@@ -1,14 +1,16 @@
-//! Having a database that was lost know the subscriptions that the bucket has (08 §15, step 1).
+//! Merges the bucket's subscriptions into a database that was lost or rolled back (08 §15, step 1).
 
 use anyhow::Result;
-use bucket::{Bucket, BucketError};
+use bucket::{Bucket, BucketError, SubscriptionBackup};
 use futures::StreamExt;
 use hosting::attach::open_carry;
 use hosting::document::BucketSecret;
 use hosting::pass::pass_key;
 use hosting::reasons::End;
 use hosting::subscription::{Subscription, SubscriptionId};
-use store::{HostingStore, NewSpace, SubscriptionChange, Written};
+use store::{HostingStore, NewSpace, StoreError, SubscriptionChange, Written};
+
+use super::carrying::TRIES;
 
 /// Subscriptions written to the database in one step.
 const PAGE: usize = 500;
@@ -24,11 +26,11 @@ pub struct RestoredSubscriptions {
     pub unreadable: u64,
 }
 
-/// Takes in every subscription that the database lacks, or knows at an earlier revision, with what it asks
-/// for by itself. A carry space's passes are read when that comes back. `now` is in seconds since 1970.
+/// Inserts the subscriptions that the database lacks and merges the others. Idempotent. A carry space's
+/// passes are read once that space is restored. `now` is in seconds since 1970.
 ///
 /// # Errors
-/// What stands in the way, in words for the operator.
+/// The store's or the bucket's.
 pub async fn restore(
     store: &dyn HostingStore,
     bucket: &Bucket,
@@ -53,49 +55,68 @@ pub async fn restore(
             asked => page.push((subscription, asked)),
         }
         if page.len() == PAGE {
-            restored.lost += take_in(store, &page, now).await?;
+            restored.lost += merge_page(store, &page, now).await?;
             page.clear();
         }
     }
-    restored.lost += take_in(store, &page, now).await?;
+    restored.lost += merge_page(store, &page, now).await?;
     Ok(restored)
 }
 
-/// Takes in what the database lacks of these, and says of how many it did.
-async fn take_in(
+/// Returns how many rows were inserted or changed.
+async fn merge_page(
     store: &dyn HostingStore,
     page: &[(Subscription, Option<NewSpace>)],
     now: u64,
 ) -> Result<u64> {
-    let carries_unpaid = |it: &Subscription| it.asks_by().is_some() && it.paid_until == 0;
-    if page.iter().any(|(it, _)| carries_unpaid(it)) {
-        // The host was free then. If it charges now, their grace period begins with the next start.
-        store.note_terms(true, now).await?;
-    }
-    let mut lost = store.restore_subscriptions(page).await?;
-    if lost == page.len() as u64 {
-        return Ok(lost);
-    }
-    // A database that was brought back from a copy knows them as they were then.
-    for (known, asked) in page {
-        let Some(there) = store.subscription(&known.id).await? else {
-            continue;
-        };
-        if there.revision >= known.revision {
-            continue;
+    for (backup, _) in page {
+        let is_hosted_unpaid = backup.asks_by().is_some() && backup.paid_until == 0;
+        if is_hosted_unpaid && store.subscription(&backup.id).await?.is_none() {
+            // The host was free then. If it charges now, the grace period begins with the next start.
+            store.note_terms(true, now).await?;
+            break;
         }
+    }
+    let mut changed = store.restore_subscriptions(page).await?;
+    if changed < page.len() as u64 {
+        for (subscription, _) in page {
+            let backup = SubscriptionBackup::Present(Box::new(subscription.clone()));
+            changed += u64::from(merge_backup(store, &subscription.id, &backup, now).await?);
+        }
+    }
+    Ok(changed)
+}
+
+/// Merges a backup into the subscription's row, if there is one. Returns whether the row changed.
+pub(super) async fn merge_backup(
+    store: &dyn HostingStore,
+    id: &SubscriptionId,
+    backup: &SubscriptionBackup,
+    now: u64,
+) -> Result<bool, StoreError> {
+    for _ in 0..TRIES {
+        let Some(row) = store.subscription(id).await? else {
+            return Ok(false);
+        };
+        let Some(merged) = backup.merge_into(&row, store).await? else {
+            return Ok(false);
+        };
+        let asked = asked_by(store, &merged).await?;
         let change = SubscriptionChange {
             asked: asked.as_ref(),
             is_from_bucket: true,
             delete_at: now + End::Replaced.keeps_for(),
-            ..SubscriptionChange::new(known, Some(there.revision))
+            ..SubscriptionChange::new(&merged, Some(row.revision))
         };
         if store.write_subscription(&change).await? == Written::Now {
-            store.mark_documented(&known.id, known.revision).await?;
-            lost += 1;
+            if let SubscriptionBackup::Present(backup) = backup {
+                store.mark_documented(id, backup.revision).await?;
+            }
+            return Ok(true);
         }
     }
-    Ok(lost)
+    let cause = "a subscription kept changing while its backup was merged: try again";
+    Err(StoreError::Unavailable(cause.to_owned()))
 }
 
 /// The space that a subscription references directly: its carry space, or the space whose own it is.
@@ -103,7 +124,7 @@ async fn take_in(
 async fn asked_by(
     store: &dyn HostingStore,
     subscription: &Subscription,
-) -> Result<Option<NewSpace>> {
+) -> Result<Option<NewSpace>, StoreError> {
     let (space, constitution) = match (&subscription.carry, subscription.id) {
         (Some(carry), _) => (
             carry.space,

@@ -6,15 +6,16 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bucket::{Bucket, BucketError};
+use bucket::{Bucket, SubscriptionBackup};
 use futures::future::BoxFuture;
 use hosting::document::BucketSecret;
 use hosting::policy::Policy;
+use hosting::reasons::End;
 use hosting::subscription::SubscriptionId;
 use hosting::sweep::Reading;
 use jobs::{Error, Job, JobMetrics, Next, Queue, Runner};
 use minca_record::content_id::ContentId;
-use store::{HostingStore, StoreError, room_of};
+use store::{HostingStore, RetentionClock, StoreError, room_of};
 use tokio::time::{sleep, timeout};
 
 mod backup;
@@ -55,6 +56,8 @@ pub struct UpkeepParts {
     pub policy: Policy,
     /// The time now, in seconds since 1970.
     pub clock: fn() -> u64,
+    /// The clock that deletion deadlines are compared with.
+    pub retention: Arc<RetentionClock>,
     /// Told when there is something to write, by the worker too.
     pub due: Queue,
     /// Where job runs are counted.
@@ -149,12 +152,17 @@ impl Upkeep {
         let swept = parts.store.documents_to_delete(PAGE).await?;
         let swept = swept.iter().find(|(swept, _)| swept == id);
         let revision = revision.or(swept.map(|(_, revision)| *revision));
-        let document = parts.bucket.get_subscription(id, &parts.secret);
+        let document = parts.bucket.subscription_backup(id, &parts.secret);
         Ok(match timeout(SETTLES_WITHIN, document).await {
-            Ok(Ok(document)) => Some(document.revision) <= revision,
-            Ok(Err(BucketError::NotFound)) => true,
-            Ok(Err(_)) | Err(_) => false,
+            Ok(Ok(SubscriptionBackup::Present(document))) => Some(document.revision) <= revision,
+            Ok(Ok(SubscriptionBackup::Missing | SubscriptionBackup::Deleted(_))) => true,
+            _ => false,
         })
+    }
+
+    /// When spaces released now may be deleted, in seconds since 1970.
+    pub(super) fn deadline(&self, end: End) -> u64 {
+        self.parts.retention.deadline(end.keeps_for())
     }
 
     fn reading(&self) -> MutexGuard<'_, Reading> {

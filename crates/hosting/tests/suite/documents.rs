@@ -1,6 +1,6 @@
 //! Subscriptions as the bucket keeps them (08 §14.2).
 
-use hosting::document::{BucketSecret, NoSubscription, document_name, may_replace, read, write};
+use hosting::document::{BucketSecret, NoSubscription, document_name, merge, read, write};
 use hosting::subscription::{
     Carry, Invoice, JsonText, Subscription, SubscriptionId, UnknownMember,
 };
@@ -122,10 +122,33 @@ fn a_member_that_isnt_what_it_should_be_is_named() {
 }
 
 #[test]
-fn the_buckets_copy_never_goes_back() {
-    assert!(may_replace(0, 0));
-    assert!(may_replace(3, 4));
-    assert!(!may_replace(4, 3));
+fn merging_a_backup_keeps_paid_time_and_is_idempotent() {
+    let make = |(revision, paid_until, is_attached)| Subscription {
+        revision,
+        paid_until,
+        carry: full().carry.filter(|_| is_attached),
+        pass: None,
+        ..full()
+    };
+    for (row, backup, is_linear, expected) in [
+        // A descendant wins outright, even with a refund or a detach.
+        ((5, 20, true), (6, 10, false), true, (6, 10, false)),
+        ((6, 10, false), (5, 20, true), true, (6, 10, false)),
+        // Revision numbers were reused after a rollback.
+        ((6, 30, false), (7, 20, true), false, (8, 30, true)),
+        ((6, 30, false), (6, 20, true), false, (7, 30, true)),
+        ((6, 10, true), (6, 20, false), true, (7, 20, true)),
+        ((7, 10, true), (6, 20, false), false, (8, 20, true)),
+        // A backup that a crash left unrecorded does not undo a detach.
+        ((7, 20, false), (6, 20, true), false, (7, 20, false)),
+    ] {
+        let merged = merge(&make(row), &make(backup), is_linear);
+        assert_eq!(merged, make(expected));
+        assert_eq!(merge(&merged, &make(backup), is_linear), merged);
+    }
+    let recreated = Subscription::new(full().id, NOW);
+    let merged = merge(&recreated, &full(), false);
+    assert_eq!((merged.paid_until, merged.carry), (NOW, full().carry));
 }
 
 proptest! {

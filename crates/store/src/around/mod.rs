@@ -4,7 +4,9 @@ mod store;
 
 use std::sync::Arc;
 
-use crate::{Store, StoreError};
+use async_trait::async_trait;
+
+use crate::{ClockState, ClockStore, Store, StoreError};
 
 /// What is asked of a store, the least first: where one is done, those before it can be too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,4 +78,20 @@ pub struct StoreAround<A> {
     pub store: Arc<dyn Store>,
     /// What is done around its steps.
     pub around: A,
+}
+
+/// Passed through: the job that advances the clock reports its failures.
+#[async_trait]
+impl<A: Around> ClockStore for StoreAround<A> {
+    async fn read_clock(&self) -> Answer<(ClockState, u64)> {
+        self.store.read_clock().await
+    }
+
+    async fn swap_clock(&self, next: &ClockState) -> Answer<bool> {
+        self.store.swap_clock(next).await
+    }
+
+    async fn clamp_timestamps(&self, now: i64) -> Answer<()> {
+        self.store.clamp_timestamps(now).await
+    }
 }

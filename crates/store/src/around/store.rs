@@ -424,9 +424,10 @@ impl<A: Around> Store for StoreAround<A> {
     async fn spaces_with_dropped_files(
         &self,
         shard: Shard,
+        cutoff: u64,
         limit: usize,
     ) -> Answer<Vec<ContentId>> {
-        let step = self.store.spaces_with_dropped_files(shard, limit);
+        let step = self.store.spaces_with_dropped_files(shard, cutoff, limit);
         self.around
             .around(Step::read("spaces_with_dropped_files"), step)
             .await
@@ -436,9 +437,10 @@ impl<A: Around> Store for StoreAround<A> {
         &self,
         lease: &Lease,
         space: &ContentId,
+        cutoff: u64,
         limit: usize,
     ) -> Answer<Vec<DroppedFile>> {
-        let step = self.store.begin_deleting_files(lease, space, limit);
+        let step = self.store.begin_deleting_files(lease, space, cutoff, limit);
         self.around
             .around(Step::segment("begin_deleting_files"), step)
             .await

@@ -5,15 +5,16 @@ use async_trait::async_trait;
 use super::PostgresStore;
 use super::error::failed;
 use super::pool::Pool;
-use crate::audit::{Columns, forget_before, page_start, read};
+use crate::audit::{Columns, page_start, read};
 use crate::codec::{count, to_integer, to_limit};
 use crate::subscriptions::FORGOTTEN_AT_ONCE;
-use crate::{AuditEntry, AuditTrail, AuditedCall, CallEnd, StoreError};
+use crate::{AUDIT_SECONDS, AuditEntry, AuditTrail, AuditedCall, CallEnd, StoreError};
 
 /// What another call forgets just now is left to it.
 const BEGIN: &str = "WITH forgotten AS (
         DELETE FROM audited_calls WHERE number = ANY (ARRAY(
-            SELECT number FROM audited_calls WHERE at < $5
+            SELECT number FROM audited_calls
+            WHERE at < least($1, (SELECT trusted FROM retention_clock WHERE id = 1)) - $5
             ORDER BY at LIMIT $6 FOR UPDATE SKIP LOCKED)))
     INSERT INTO audited_calls (at, call, about, detail) VALUES ($1, $2, $3, $4) RETURNING number";
 
@@ -49,7 +50,7 @@ async fn begin(pool: &Pool, call: &AuditedCall) -> Result<u64, StoreError> {
         .bind(&call.call)
         .bind(&call.about)
         .bind(&call.detail)
-        .bind(forget_before(call.at))
+        .bind(to_integer(AUDIT_SECONDS))
         .bind(FORGOTTEN_AT_ONCE)
         .fetch_one(&mut *connection)
         .await

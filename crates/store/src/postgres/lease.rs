@@ -160,7 +160,8 @@ pub(super) async fn begin_for_space<'pool>(
 type LeaseColumns = (Option<Vec<u8>>, i64, i64);
 
 const LEASE: &str = "SELECT holder, term,
-        (extract(epoch FROM runs_out - clock_timestamp()) * 1000)::bigint
+        CASE WHEN renewed > clock_timestamp() + interval '1 minute' THEN 0
+            ELSE (extract(epoch FROM runs_out - clock_timestamp()) * 1000)::bigint END
     FROM leases WHERE shard = $1";
 
 pub(super) async fn take(
@@ -201,7 +202,8 @@ pub(super) async fn take(
         "INSERT INTO leases (shard, holder, term, runs_out)
          VALUES ($1, $2, $3, clock_timestamp() + $4 * interval '1 millisecond')
          ON CONFLICT (shard) DO UPDATE
-         SET holder = excluded.holder, term = excluded.term, runs_out = excluded.runs_out",
+         SET holder = excluded.holder, term = excluded.term, runs_out = excluded.runs_out,
+             renewed = DEFAULT",
     )
     .bind(to_number(shard)?)
     .bind(holder.0.as_slice())
@@ -236,7 +238,7 @@ fn next_term(
 pub(super) async fn renew(pool: &Pool, lease: &Lease, lasts: Duration) -> Result<(), StoreError> {
     let mut connection = pool.get().await?;
     let renewed = sqlx::query(
-        "UPDATE leases SET runs_out = clock_timestamp() + $4 * interval '1 millisecond'
+        "UPDATE leases SET renewed = DEFAULT, runs_out = clock_timestamp() + $4 * interval '1 millisecond'
          WHERE shard = $1 AND holder = $2 AND term = $3",
     )
     .bind(to_number(lease.shard)?)

@@ -71,7 +71,19 @@ pub(super) async fn mark_listed(
     space: &ContentId,
     revision: u64,
 ) -> Result<(), StoreError> {
-    let (mut transaction, space) = begin_for_space(pool, lease, space).await?;
+    let begun = begin_for_space(pool, lease, space).await;
+    if matches!(begun, Err(StoreError::Fenced)) {
+        // A former owner may just have clobbered a newer document: make the current owner rewrite it.
+        let mut connection = pool.get().await?;
+        sqlx::query("UPDATE spaces SET revision = revision + 1 WHERE id = $1 AND revision > $2")
+            .bind(space.digest().as_slice())
+            .bind(to_integer(revision))
+            .execute(&mut *connection)
+            .await
+            .map_err(failed)?;
+        connection.done();
+    }
+    let (mut transaction, space) = begun?;
     sqlx::query("UPDATE spaces SET listed = $2 WHERE space = $1")
         .bind(space)
         .bind(to_integer(revision))

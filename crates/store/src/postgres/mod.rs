@@ -7,6 +7,7 @@
 mod attaching;
 mod audit;
 mod behind;
+mod clock;
 mod collection_name;
 mod commit;
 mod compacting;
@@ -357,13 +358,8 @@ impl Store for PostgresStore {
         space: &ContentId,
         replacement: &Replacement,
     ) -> Result<(), StoreError> {
-        self.within(compacting::replace_segments(
-            &self.pool,
-            lease,
-            space,
-            replacement,
-        ))
-        .await
+        let step = compacting::replace_segments(&self.pool, lease, space, replacement);
+        self.within(step).await
     }
 
     async fn replaced_segments(&self, space: &ContentId) -> Result<Vec<SegmentKey>, StoreError> {
@@ -506,20 +502,22 @@ impl Store for PostgresStore {
     async fn spaces_with_dropped_files(
         &self,
         shard: Shard,
+        cutoff: u64,
         limit: usize,
     ) -> Result<Vec<ContentId>, StoreError> {
-        self.within(files::spaces_with_dropped_files(&self.pool, shard, limit))
-            .await
+        let step = files::spaces_with_dropped_files(&self.pool, shard, cutoff, limit);
+        self.within(step).await
     }
 
     async fn begin_deleting_files(
         &self,
         lease: &Lease,
         space: &ContentId,
+        cutoff: u64,
         limit: usize,
     ) -> Result<Vec<DroppedFile>, StoreError> {
-        self.within(files::begin_deleting(&self.pool, lease, space, limit))
-            .await
+        let step = files::begin_deleting(&self.pool, lease, space, cutoff, limit);
+        self.within(step).await
     }
 
     async fn end_deleting_files(

@@ -11,7 +11,8 @@ use crate::{AcceptedRequest, StoreError};
 
 /// What another write forgets just now is left to it.
 const FORGET: &str = "DELETE FROM accepted_requests WHERE key = ANY (ARRAY(
-    SELECT key FROM accepted_requests WHERE remember_until < $1
+    SELECT key FROM accepted_requests WHERE remember_until < least($1,
+        coalesce((SELECT trusted FROM retention_clock WHERE id = 1), $1))
     ORDER BY remember_until LIMIT $2 FOR UPDATE SKIP LOCKED))";
 
 /// One that is over counts as forgotten already. Waits for whoever writes the same one.

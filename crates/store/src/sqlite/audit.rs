@@ -5,13 +5,15 @@ use async_trait::async_trait;
 use super::SqliteStore;
 use super::error::failed;
 use super::lease::begin;
-use crate::audit::{Columns, forget_before, page_start, read};
+use crate::audit::{Columns, page_start, read};
 use crate::codec::{count, to_integer, to_limit};
 use crate::subscriptions::FORGOTTEN_AT_ONCE;
-use crate::{AuditEntry, AuditTrail, AuditedCall, CallEnd, StoreError};
+use crate::{AUDIT_SECONDS, AuditEntry, AuditTrail, AuditedCall, CallEnd, StoreError};
 
 pub(super) const FORGET: &str = "DELETE FROM audited_calls WHERE number IN (
-    SELECT number FROM audited_calls WHERE at < ?1 ORDER BY at LIMIT ?2)";
+    SELECT number FROM audited_calls
+    WHERE at < min(?3, coalesce((SELECT trusted FROM retention_clock WHERE id = 1), ?3)) - ?1
+    ORDER BY at LIMIT ?2)";
 
 pub(super) const PAGE: &str = "SELECT number, at, call, about, detail, ended_at, error
     FROM audited_calls WHERE number < ?1 ORDER BY number DESC LIMIT ?2";
@@ -36,8 +38,9 @@ impl AuditTrail for SqliteStore {
         .map_err(failed)?;
         // After it, so that the table is never empty and no number is given twice.
         sqlx::query(FORGET)
-            .bind(forget_before(call.at))
+            .bind(to_integer(AUDIT_SECONDS))
             .bind(FORGOTTEN_AT_ONCE)
+            .bind(to_integer(call.at))
             .execute(&mut *transaction)
             .await
             .map_err(failed)?;

@@ -9,6 +9,7 @@ mod arrays;
 mod attaching;
 mod audit;
 mod behind;
+mod clock;
 mod commit;
 mod compacting;
 mod deleting;
@@ -424,18 +425,20 @@ impl Store for SqliteStore {
     async fn spaces_with_dropped_files(
         &self,
         shard: Shard,
+        cutoff: u64,
         limit: usize,
     ) -> Result<Vec<ContentId>, StoreError> {
-        files::spaces_with_dropped_files(&self.readers, shard, limit).await
+        files::spaces_with_dropped_files(&self.readers, shard, cutoff, limit).await
     }
 
     async fn begin_deleting_files(
         &self,
         lease: &Lease,
         space: &ContentId,
+        cutoff: u64,
         limit: usize,
     ) -> Result<Vec<DroppedFile>, StoreError> {
-        files::begin_deleting(&self.writer, lease, space, limit).await
+        files::begin_deleting(&self.writer, lease, space, cutoff, limit).await
     }
 
     async fn end_deleting_files(

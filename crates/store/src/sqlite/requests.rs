@@ -9,7 +9,8 @@ use crate::subscriptions::FORGOTTEN_AT_ONCE;
 use crate::{AcceptedRequest, StoreError};
 
 pub(super) const FORGET: &str = "DELETE FROM accepted_requests WHERE key IN (
-    SELECT key FROM accepted_requests WHERE remember_until < ?1
+    SELECT key FROM accepted_requests WHERE remember_until < min(?1,
+        coalesce((SELECT trusted FROM retention_clock WHERE id = 1), ?1))
     ORDER BY remember_until LIMIT ?2)";
 
 /// One that is over counts as forgotten already.

@@ -7,7 +7,6 @@ use minca_record::did::Did;
 use store::{StoreError, SubscriptionChange, Written};
 
 use super::Carrying;
-use crate::system::seconds_since_1970;
 
 /// Takes the carry space that `account` closed from these subscriptions, which stay paid.
 ///
@@ -20,7 +19,7 @@ pub(super) async fn detach_closed(
     of: Vec<Subscription>,
 ) -> Result<(), StoreError> {
     let store = &carrying.hosting.store;
-    let delete_at = seconds_since_1970().saturating_add(End::Closed.keeps_for());
+    let delete_at = carrying.retention.deadline(End::Closed.keeps_for());
     for subscription in of {
         let mut as_read = Some(subscription);
         while let Some(mut subscription) = as_read {

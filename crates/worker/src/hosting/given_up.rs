@@ -1,21 +1,19 @@
 //! Having deleted what was given up long enough ago (08 §16).
 
-use hosting::sweep::Sweep;
 use minca_record::content_id::ContentId;
 use store::{Lease, StoreError};
 
 use super::Carrying;
-use crate::system::seconds_since_1970;
 
 /// The time by which it is told what is given up; `None` where nobody can tell yet what is asked for.
 async fn time_to_give_up(carrying: &Carrying) -> Result<Option<u64>, StoreError> {
     let store = &carrying.hosting.store;
     let is_restored = carrying.read(store.is_restored()).await?;
     let knows_all = carrying.read(store.knows_all_reasons()).await?;
-    let is_restored = carrying.is_all_read(is_restored, knows_all, seconds_since_1970());
-    let now = carrying.read(store.database_clock()).await?;
-    let may_run = Sweep::may_run(is_restored, seconds_since_1970(), now);
-    Ok(may_run.then_some(now))
+    let now = carrying.retention.read().await?.trusted();
+    Ok(carrying
+        .is_all_read(is_restored, knows_all, now)
+        .then_some(now))
 }
 
 /// Begins to delete spaces of a shard that nobody asks for any more, at most `limit`, and says how

@@ -24,7 +24,7 @@ use hosting::sweep::Reading;
 use jobs::Queue;
 use minca_record::content_id::ContentId;
 use minca_record::required::is_access_collection;
-use store::{HostingStore, Lease, Shard, StepKind, StoreError, room_left};
+use store::{HostingStore, Lease, RetentionClock, Shard, StepKind, StoreError, room_left};
 use tokio::time::Duration;
 
 use crate::outage::StoreLog;
@@ -53,15 +53,21 @@ pub struct Hosting {
 pub(crate) struct Carrying {
     hosting: Hosting,
     log: Arc<StoreLog>,
+    retention: Arc<RetentionClock>,
     reading: Mutex<Reading>,
     locks: CarryLocks,
 }
 
 impl Carrying {
-    pub(crate) fn new(hosting: Hosting, log: Arc<StoreLog>) -> Carrying {
+    pub(crate) fn new(
+        hosting: Hosting,
+        log: Arc<StoreLog>,
+        retention: Arc<RetentionClock>,
+    ) -> Carrying {
         Carrying {
             hosting,
             log,
+            retention,
             reading: Mutex::default(),
             locks: CarryLocks::new(),
         }

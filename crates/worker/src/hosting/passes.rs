@@ -23,7 +23,6 @@ use super::detaching::detach_closed;
 use super::reader::{OpenedCarrySpace, Readers, Says, readers};
 use super::room::Carried;
 use crate::shared::Shared;
-use crate::system::seconds_since_1970;
 
 /// Passes looked up at once, and bytes of their versions.
 const AT_ONCE: usize = 256;
@@ -230,7 +229,8 @@ impl PassReader {
         asked: Option<&AskedSpace>,
     ) -> Result<(), StoreError> {
         let store = &self.carrying.hosting.store;
-        let written = store.write_pass(reading.lease, read, asked, delete_at());
+        let delete_at = self.carrying.retention.deadline(End::PassGone.keeps_for());
+        let written = store.write_pass(reading.lease, read, asked, delete_at);
         self.carrying.write(written).await
     }
 
@@ -270,9 +270,4 @@ impl PassReader {
         cache.insert(carry_space, kept);
         Some(readers)
     }
-}
-
-/// When a space may be deleted whose pass is gone now.
-fn delete_at() -> u64 {
-    seconds_since_1970().saturating_add(End::PassGone.keeps_for())
 }

@@ -52,7 +52,10 @@ async fn compact(shared: &Shared, lease: &Lease, space: ContentId) -> Result<(),
     let mut compaction = {
         let _permit = shared.pause.permit().await;
         let _lock = shared.space_locks.lock(space).await;
-        let (now, size) = (seconds_since_1970(), shared.config.segment_bytes);
+        let (now, size) = (
+            shared.retention.read().await?.trusted(),
+            shared.config.segment_bytes,
+        );
         Compaction::plan(store, bucket, lease, &space, now, size).await?
     };
     if compaction.unknown > 0 {

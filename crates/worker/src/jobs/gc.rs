@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::{delete_dropped_files, delete_space};
+use bucket::{DeletionKind, delete_dropped_files, delete_space};
 use jobs::{Error, Job, Next, Runner};
 use minca_record::content_id::ContentId;
-use store::{Lease, Shard, StoreError};
+use store::{Lease, RetentionClock, Shard, StoreError};
 
 use super::scan::{Found, SpaceJob};
 use super::scan_interval;
@@ -20,6 +20,9 @@ const EXPIRE_BATCH: usize = 64;
 /// How soon a deletion that a guard blocked is considered again.
 const BLOCKED_INTERVAL: Duration = Duration::from_secs(60);
 
+/// How often abandoned uploads are removed.
+const UPLOAD_INTERVAL: Duration = Duration::from_secs(3_600);
+
 pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
     let (queues, interval) = (&shared.queues, scan_interval(shared.config.compact_after));
     let job = |name| Job::new(name).backoff(Duration::from_secs(5), interval);
@@ -31,6 +34,37 @@ pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
         .prune
         .spawn::<Pruning>(runner, shared, job("prune"), "prune_scan", interval);
     runner.spawn(job("expire"), &queues.expire, Arc::clone(shared), expire);
+    runner.spawn_periodic(
+        Job::new("clock"),
+        RetentionClock::TICK,
+        Arc::clone(shared),
+        tick,
+    );
+    runner.spawn_periodic(
+        Job::new("expire_uploads"),
+        UPLOAD_INTERVAL,
+        Arc::clone(shared),
+        expire_uploads,
+    );
+}
+
+/// Advances the retention clock.
+async fn tick(shared: Arc<Shared>) -> Result<(), Error> {
+    let lag = shared.retention.read().await?.lag();
+    shared.metrics.clock_lag.set(lag.try_into()?);
+    Ok(())
+}
+
+async fn expire_uploads(shared: Arc<Shared>) -> Result<(), Error> {
+    let now = shared.retention.read().await?.trusted();
+    Ok(shared.bucket.expire_uploads(now).await?)
+}
+
+/// Files dropped by this time, in seconds since 1970, may be deleted. They stay as long as the bodies
+/// that named them stay in the bucket.
+async fn file_cutoff(shared: &Shared) -> Result<u64, StoreError> {
+    let now = shared.retention.read().await?.trusted();
+    Ok(now.saturating_sub(shared.config.compact_after.as_secs()))
 }
 
 /// Whether a restore blocks deletion (08 §15), in which case the shard is scanned again soon. A
@@ -88,10 +122,10 @@ impl SpaceJob for SpaceDeletion {
         let (store, bucket) = (&*shared.store, &shared.bucket);
         let deletion = delete_space(store, bucket, lease, &space, seconds_since_1970());
         // A large space takes too long for a pause to wait, and deletion can resume anywhere.
-        let Some(is_deleted) = shared.pause.unless_paused(deletion).await else {
+        let Some(result) = shared.pause.unless_paused(deletion).await else {
             return Ok(Next::Continue);
         };
-        shared.metrics.deleted.inc_by(u64::from(is_deleted?));
+        result?;
         Ok(Next::Done)
     }
 }
@@ -108,7 +142,7 @@ impl SpaceJob for FileDeletion {
             false => {
                 shared
                     .store
-                    .spaces_with_dropped_files(lease.shard, limit)
+                    .spaces_with_dropped_files(lease.shard, file_cutoff(shared).await?, limit)
                     .await
             }
         }
@@ -119,7 +153,9 @@ impl SpaceJob for FileDeletion {
         let Some(_permit) = shared.pause.try_permit() else {
             return Ok(Next::Continue);
         };
-        let has_more = delete_dropped_files(&*shared.store, &shared.bucket, lease, &space).await?;
+        let cutoff = file_cutoff(shared).await?;
+        let has_more =
+            delete_dropped_files(&*shared.store, &shared.bucket, lease, &space, cutoff).await?;
         Ok(if has_more { Next::Continue } else { Next::Done })
     }
 }
@@ -144,7 +180,13 @@ impl SpaceJob for Pruning {
         };
         match &shared.carrying {
             Some(carrying) if !narrow(carrying, lease, &space).await? => Ok(Next::Continue),
-            _ => Ok(Next::Done),
+            _ => {
+                shared
+                    .metrics
+                    .deletions
+                    .record(DeletionKind::PrunedSpace, 1);
+                Ok(Next::Done)
+            }
         }
     }
 }

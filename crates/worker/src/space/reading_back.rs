@@ -12,13 +12,14 @@
 use std::collections::{HashSet, VecDeque};
 use std::pin::pin;
 
-use bucket::{BucketError, FlushError, ListedSegment, adopt_files, forget_missing_segments};
+use bucket::{
+    BucketError, FlushError, ListedSegment, adopt_files, forget_missing_segments, parse_segment,
+};
 use engine::Event;
 use futures::StreamExt;
 use link::ToFront;
 use minca_record::json::{Text, Value};
 use minca_record::required::is_access_collection;
-use minca_record::segment::read_segment;
 use minca_sync::close::Close;
 use store::{SegmentKey, StoreError};
 use tokio::time::{Duration, Instant};
@@ -250,20 +251,20 @@ async fn read_one(feed: &Feed, segment: &ListedSegment, part: Part) -> Result<Re
         .get_segment(space, &segment.writer, &segment.name);
     let bytes = read.await?;
     let parse = move || {
-        let mut versions = read_segment(&bytes);
+        let mut versions = parse_segment(&bytes).ok_or(BucketError::BadSegment)?;
         let count = versions.len();
         if part == Part::Access {
             versions.retain(is_access_version);
         }
         let is_all = versions.len() == count;
-        Read { versions, is_all }
+        Ok(Read { versions, is_all })
     };
     match part {
         // Somebody may wait for it.
-        Part::Access => Ok(parse()),
+        Part::Access => parse(),
         Part::All => {
             let parsed = shared.yielding.compute(parse).await;
-            parsed.ok_or(BucketError::BadSegment)
+            parsed.ok_or(BucketError::BadSegment)?
         }
     }
 }

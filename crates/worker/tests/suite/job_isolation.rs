@@ -177,7 +177,7 @@ async fn hanging_compaction_and_deletion_block_only_their_own_spaces() {
     healthy.write(&mut host.front, 1).await;
     eventually_eq!(healthy.unflushed(&*host.store).await, 0);
     assert!(host.worker.delete(healthy.space).await.unwrap());
-    eventually_eq!(host.metrics.deleted.get(), 1);
+    eventually_eq!(host.metrics.deletions.count(bucket::DeletionKind::Space), 1);
     assert_eq!(
         bucket.broken_puts(),
         2,
@@ -185,7 +185,7 @@ async fn hanging_compaction_and_deletion_block_only_their_own_spaces() {
     );
     bucket.let_go();
     eventually_eq!(compacted.unflushed(&*host.store).await, 0);
-    eventually_eq!(host.metrics.deleted.get(), 2);
+    eventually_eq!(host.metrics.deletions.count(bucket::DeletionKind::Space), 2);
 }
 
 #[tokio::test]

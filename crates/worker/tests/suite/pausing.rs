@@ -96,7 +96,8 @@ async fn nothing_is_rewritten_or_deleted_until_told_and_then_all_of_it_is() {
     assert_eq!((asked.puts, asked.deletes, asked.lists), (0, 0, 0));
 
     host.worker.go_on();
-    until(|| compacted.get() > 0 && host.metrics.deleted.get() > 0).await;
+    until(|| compacted.get() > 0 && host.metrics.deletions.count(bucket::DeletionKind::Space) > 0)
+        .await;
     assert_eq!(host.metrics.paused.get(), 0);
     eventually!(host.metrics.segments.get() > between);
     eventually_eq!(host.store.spaces_to_delete(Shard(0), 1).await.unwrap(), []);

@@ -201,7 +201,7 @@ async fn what_others_wrote_is_never_rewritten_or_deleted_and_what_they_take_away
     eventually!(host.worker.flush().await && own().contains(&ids[0].to_string()));
 
     host.worker.delete(space.id()).await.unwrap();
-    eventually!(host.metrics.deleted.get() == 1);
+    eventually!(host.metrics.deletions.count(bucket::DeletionKind::Space) == 1);
     assert!(theirs[1..].iter().all(|file| file.exists()));
 }
 

@@ -118,7 +118,7 @@ async fn what_was_set_aside_of_a_space_goes_once_it_was_read_back_and_proven() {
         ..scrubbing()
     };
     let host = Running::start_again(folder, config, "db").await;
-    eventually!(host.metrics.deleted.get() > 0);
+    eventually!(host.metrics.deletions.count(bucket::DeletionKind::Space) > 0);
     eventually_eq!(host.metrics.restored.get(), 1);
     let after = host.store.tally(&space.id()).await.unwrap().unwrap();
     assert_eq!(

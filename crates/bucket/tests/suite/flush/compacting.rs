@@ -177,7 +177,27 @@ async fn fail_at_each_step(backend: Backend, when: When, takes_over: bool) -> us
     unreachable!("a compaction has an end")
 }
 
+async fn a_segment_that_cannot_be_parsed_is_kept(backend: Backend) {
+    let host = host_with_dropped_bodies(backend).await;
+    let (writer, ..) = host.bucket_segments().await.pop_first().unwrap();
+    let unparsable = [
+        r#"{"v":9,"versions":[]}"#,
+        r#"{"v":8,"versions":[7]}"#,
+        "zstd",
+    ];
+    for (bytes, counter) in unparsable.into_iter().zip(900..) {
+        host.bucket
+            .put_segment(&host.space, &writer, counter, bytes)
+            .await
+            .unwrap();
+    }
+    for _ in 0..2 {
+        assert_eq!(host.compact().await.unwrap().0.unknown, 3);
+    }
+}
+
 on_every_backend!(
+    a_segment_that_cannot_be_parsed_is_kept,
     a_dropped_body_is_in_the_bucket_until_it_is_compacted_and_not_after,
     a_large_space_is_compacted_in_steps_that_have_an_end,
     many_small_segments_become_few,

@@ -155,7 +155,8 @@ async fn files_that_nothing_names_are_deleted_wherever_it_was_cut_short(backend:
 
             let (lease, space) = (host.lease, host.space);
             let delete = async || {
-                let deleted = delete_dropped_files(&host.store, &host.bucket, &lease, &space);
+                let deleted =
+                    delete_dropped_files(&host.store, &host.bucket, &lease, &space, u64::MAX);
                 deleted.await
             };
             host.faults.fail_at(step, when);
@@ -163,7 +164,10 @@ async fn files_that_nothing_names_are_deleted_wherever_it_was_cut_short(backend:
             host.faults.fail_at(usize::MAX, when);
             delete().await.unwrap();
             let at = format!("step {step}, {when:?}");
-            let left = host.store.begin_deleting_files(&lease, &space, 9).await;
+            let left = host
+                .store
+                .begin_deleting_files(&lease, &space, u64::MAX, 9)
+                .await;
             assert_eq!(left.unwrap(), [], "{at}");
             let listed = host.bucket.list_files(&space).await.unwrap();
             let listed: Vec<FilePlace> = listed.iter().map(|file| file.place).collect();
@@ -247,7 +251,7 @@ async fn what_is_wrong_with_files_is_found_and_mended(backend: Backend) {
 
     let mended = mend_files(&host.store, &host.bucket, lease, space, &proof).await;
     assert_eq!(mended.unwrap(), 4);
-    while delete_dropped_files(&host.store, &host.bucket, lease, space)
+    while delete_dropped_files(&host.store, &host.bucket, lease, space, u64::MAX)
         .await
         .unwrap()
     {}

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::{delete_document, document_subscription};
+use bucket::{SubscriptionBackup, delete_document, document_subscription};
 use hosting::subscription::SubscriptionId;
 use jobs::{Error, Job, Next};
 use store::StoreError;
 
 use super::{POLL_INTERVAL, Upkeep};
+use crate::subscriptions::restoring::merge_backup;
 
 /// Without other processes, every change triggers a scan and polling is only a fallback.
 const LOCAL_POLL_INTERVAL: Duration = Duration::from_secs(300);
@@ -71,12 +72,34 @@ async fn back_up(upkeep: Arc<Upkeep>, id: SubscriptionId) -> Result<Next, Error>
     }
     let mut nonce = [0; 12];
     getrandom::fill(&mut nonce)?;
-    match document_subscription(store, bucket, secret, nonce, &subscription).await? {
-        true => Ok(Next::Done),
-        false => Err(
-            "the bucket has a newer revision of a subscription than the database; \
-                      run `holdfast restore --all`"
-                .into(),
-        ),
+    if document_subscription(store, bucket, secret, nonce, &subscription).await? {
+        return Ok(Next::Done);
+    }
+    match upkeep.reconcile(&id).await? {
+        true => Ok(Next::Continue),
+        false => Err("a subscription changed during its backup".into()),
+    }
+}
+
+impl Upkeep {
+    /// Merges a subscription's backup into its row. Returns whether the row changed.
+    pub(super) async fn reconcile(&self, id: &SubscriptionId) -> Result<bool, Error> {
+        let parts = &self.parts;
+        let backup = parts.bucket.subscription_backup(id, &parts.secret).await?;
+        if let SubscriptionBackup::Unreadable(_) = backup {
+            return Err(
+                "a subscription's latest backup is damaged or has a newer format: upgrade \
+                        Holdfast, or restore the object from a copy of the bucket"
+                    .into(),
+            );
+        }
+        let is_changed =
+            merge_backup(&*parts.store, id, &backup, parts.retention.deadline(0)).await?;
+        if is_changed {
+            tracing::info!("merged a subscription's backup into the database");
+            (parts.spaces_changed)().await;
+            parts.due.trigger(());
+        }
+        Ok(is_changed)
     }
 }

@@ -1,8 +1,9 @@
 //! The sweep: ending what nobody pays for, and what nobody asks for since a restore (08 §8.3, §15).
 
+use bucket::DeletionKind;
 use futures::StreamExt;
 use hosting::reasons::End;
-use hosting::subscription::SubscriptionId;
+use hosting::subscription::{State, SubscriptionId};
 use hosting::sweep::{Overdue, Sweep};
 use serde::{Deserialize, Serialize};
 use store::{StoreError, SubscriptionChange, Written};
@@ -31,12 +32,12 @@ impl Upkeep {
     /// The store's. What was swept until then stays so.
     pub async fn sweep(&self) -> Result<SweepReport, StoreError> {
         let parts = &self.parts;
-        let (store, now) = (&parts.store, (parts.clock)());
+        let (store, now) = (&parts.store, parts.retention.read().await?.trusted());
         let (is_restored, knows_all) =
             (store.is_restored().await?, store.knows_all_reasons().await?);
         let is_restored = self.reading().is_done(is_restored, knows_all, now);
         let mut report = SweepReport {
-            ran: Sweep::may_run(is_restored, now, store.database_clock().await?),
+            ran: Sweep::may_run(is_restored, (parts.clock)(), store.database_clock().await?),
             ..SweepReport::default()
         };
         if !report.ran {
@@ -61,7 +62,7 @@ impl Upkeep {
         }
         failures.defer(self.sweep_unnamed(now, &mut report).await)?;
         while has_unexplained {
-            let delete_at = now + End::PassGone.keeps_for();
+            let delete_at = self.deadline(End::PassGone);
             let given_up = store.give_up_unexplained(delete_at, PAGE).await?;
             report.unexplained += given_up;
             has_unexplained = given_up == PAGE as u64;
@@ -87,13 +88,18 @@ impl Upkeep {
         let mut documents = parts.bucket.list_subscriptions(&parts.secret);
         while let Some(document) = documents.next().await {
             let is_known = match document {
-                Ok(document) => parts.store.subscription(&document.id).await?.is_some(),
+                Ok(document) if parts.store.subscription(&document.id).await?.is_none() => false,
+                Ok(document) => match &document.carry {
+                    // An unreadable segment may hold passes.
+                    Some(carry) => parts.bucket.check_segments(&carry.space).await.is_ok(),
+                    None => true,
+                },
                 Err(_) => false,
             };
             if !is_known {
                 tracing::warn!(
-                    "keeping unreferenced restored spaces: a subscription in the bucket is unreadable \
-                     or missing from the database; run `holdfast restore` again"
+                    "keeping unreferenced restored spaces: a subscription or its carry space is unreadable \
+                     in the bucket or missing from the database; run `holdfast restore` again"
                 );
                 return Ok(false);
             }
@@ -134,19 +140,34 @@ impl Upkeep {
         let parts = &self.parts;
         while let Some(mut subscription) = parts.store.subscription(id).await? {
             let revision = subscription.revision;
+            if subscription.state(&parts.policy, now) == State::Lapsed {
+                // The bucket may know of a payment that the database has lost.
+                match self.reconcile(id).await {
+                    Ok(true) => continue,
+                    Ok(false) => {}
+                    Err(error) => {
+                        tracing::warn!(%error, "keeping a lapsed subscription until its backup confirms the lapse");
+                        return Ok(());
+                    }
+                }
+            }
             let is_done = match Sweep::of(&subscription, &parts.policy, now) {
                 Sweep::Keep => return Ok(()),
                 Sweep::Forget => {
-                    let delete_at = now + End::Swept.keeps_for();
+                    let delete_at = self.deadline(End::Swept);
                     let forgotten = parts.store.forget_subscription(id, revision, delete_at);
                     let forgotten = forgotten.await?;
                     report.forgotten += u64::from(forgotten);
+                    parts
+                        .bucket
+                        .deletions()
+                        .record(DeletionKind::Subscription, forgotten.into());
                     forgotten
                 }
                 Sweep::Detach(end) => {
                     subscription.detach();
                     let change = SubscriptionChange {
-                        delete_at: now + end.keeps_for(),
+                        delete_at: self.deadline(end),
                         ..SubscriptionChange::new(&subscription, Some(revision))
                     };
                     let written = parts.store.write_subscription(&change).await?;

@@ -342,3 +342,67 @@ async fn none_and_lapsed_are_not_signed_while_the_bucket_is_ahead() {
         "active"
     );
 }
+
+#[tokio::test]
+async fn a_revision_reused_after_a_rollback_keeps_both_changes() {
+    let host = Host::start(&settings()).await;
+    let before = host.paid().await;
+    let body = handing_over(&key("account"), None);
+    status(
+        &Call::new("PUT", &key("subscription"), body, NOW)
+            .send(&host)
+            .await,
+    );
+    let attached = host.kept().await.unwrap();
+
+    let folder = tempfile::tempdir().unwrap();
+    let rolled_back = SqliteStore::open(folder.path()).await.unwrap();
+    let mut renewed = before;
+    renewed.pay_until(NOW + 9 * DAY);
+    assert_eq!(renewed.revision, attached.revision);
+    rolled_back
+        .write_subscription(&SubscriptionChange::new(&renewed, None))
+        .await
+        .unwrap();
+    let (bucket, secret) = (host.bucket().await, secret());
+    let backup = document_subscription(&rolled_back, &bucket, &secret, [1; 12], &renewed);
+    assert!(!backup.await.unwrap());
+    for changed in [1, 0] {
+        assert_eq!(
+            restore(&rolled_back, &bucket, &secret, NOW)
+                .await
+                .unwrap()
+                .lost,
+            changed
+        );
+    }
+    let pending = rolled_back
+        .subscriptions_to_document(None, 9)
+        .await
+        .unwrap();
+    assert_eq!(
+        (pending[0].paid_until, &pending[0].carry),
+        (NOW + 9 * DAY, &attached.carry)
+    );
+}
+
+#[tokio::test]
+async fn the_sweep_keeps_a_subscription_whose_backup_is_paid_or_unreadable() {
+    let clock = || std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    for sealed_with in [secret(), BucketSecret::of_host(&[9; 32])] {
+        let host = Host::with(&settings(), Policy::paid(), clock).await;
+        host.upkeep.stop().await;
+        let lapsed = Subscription::new(SubscriptionId::Account(key("subscription").did()), 1);
+        let mut paid = lapsed.clone();
+        paid.pay_until(clock() + DAY);
+        // Gives the document a sealed part.
+        paid.pass = hosting::subscription::JsonText::parse("{}");
+        host.put_document(&paid, &sealed_with).await;
+        host.store
+            .write_subscription(&SubscriptionChange::new(&lapsed, None))
+            .await
+            .unwrap();
+        assert!(host.upkeep.sweep().await.unwrap().ran);
+        assert!(host.kept().await.is_some());
+    }
+}

@@ -29,6 +29,8 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
     );
     let objects = FolderStore::open(folder.path().join("bucket"), "host").await;
     let objects = BadVendor::without_faults(Arc::new(objects.unwrap()));
+    let retention = Arc::new(store::RetentionClock::new(Arc::clone(&store) as _, now));
+    retention.read().await.unwrap();
     let subscribe = async |space, paid_until| {
         let id = SubscriptionId::Space(space);
         let subscription = Subscription {
@@ -45,6 +47,7 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
     let name = hosting::document::document_name(&stuck);
     objects.break_puts(&name, PutFault::Hang);
     let upkeep = Upkeep::start(UpkeepParts {
+        retention,
         store: Arc::clone(&store) as _,
         bucket: Bucket::new(Arc::new(objects.clone()), "").unwrap(),
         secret: BucketSecret::of_host(&[1; 32]),

@@ -89,9 +89,11 @@ impl Host {
             due: jobs::Queue::default(),
             metrics: jobs::JobMetrics::register(&prometheus::Registry::new()).unwrap(),
             is_in_charge: Box::new(|| true),
+            retention: Arc::new(store::RetentionClock::new(Arc::clone(&store) as _, clock)),
             has_others: false,
             spaces_changed: Box::new(|| Box::pin(async {})),
         };
+        upkeep.retention.read().await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let hosting = Hosting::start(upkeep, key("host"));

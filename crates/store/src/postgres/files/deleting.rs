@@ -4,28 +4,37 @@ use minca_record::content_id::ContentId;
 use minca_record::files::NamedFile;
 
 use super::super::error::failed;
-use super::super::lease::begin_for_space;
+use super::super::lease::{begin_for_space, to_number};
 use super::super::pool::Pool;
-use super::super::spaces::of_shard;
 use super::move_counters;
-use crate::codec::{DroppedColumns, dropped_file, to_integer, to_limit};
+use crate::codec::{DroppedColumns, dropped_file, id, to_integer, to_limit};
 use crate::{DroppedFile, Lease, Shard, StoreError};
 
 /// Off an index of those there are.
 const SPACES_WITH_DROPPED_FILES: &str = "SELECT id FROM spaces
-    WHERE shard = $1 AND carried AND files_to_delete_since IS NOT NULL
+    WHERE shard = $1 AND carried AND files_to_delete_since <= $3
     ORDER BY files_to_delete_since, space LIMIT $2";
 
 pub(in crate::postgres) async fn spaces_with_dropped_files(
     pool: &Pool,
     shard: Shard,
+    cutoff: u64,
     limit: usize,
 ) -> Result<Vec<ContentId>, StoreError> {
-    of_shard(pool, SPACES_WITH_DROPPED_FILES, shard, limit).await
+    let mut connection = pool.get().await?;
+    let found: Vec<Vec<u8>> = sqlx::query_scalar(SPACES_WITH_DROPPED_FILES)
+        .bind(to_number(shard)?)
+        .bind(to_limit(limit))
+        .bind(to_integer(cutoff))
+        .fetch_all(&mut *connection)
+        .await
+        .map_err(failed)?;
+    connection.done();
+    found.iter().map(|space| id(space)).collect()
 }
 
 const BEGIN_DELETING: &str = "WITH first AS MATERIALIZED (
-        SELECT space, id, size FROM files WHERE space = $1 AND stage >= 3
+        SELECT space, id, size FROM files WHERE space = $1 AND stage >= 3 AND since <= $3
         ORDER BY since, id, size LIMIT $2
     )
     UPDATE files f SET stage = 4, whole = false FROM first
@@ -36,7 +45,7 @@ const BEGIN_DELETING: &str = "WITH first AS MATERIALIZED (
 const BEGIN_DELETING_ALL: &str = "WITH first AS MATERIALIZED (
         SELECT f.space, f.id, f.size FROM spaces s
         JOIN files f ON f.space = s.space AND f.stage < 3 AND f.writer IS NOT NULL
-        WHERE s.space = $1 AND s.deleting_since IS NOT NULL LIMIT $2
+        WHERE s.space = $1 AND s.deleting_since IS NOT NULL AND f.since <= $3 LIMIT $2
     )
     UPDATE files f SET stage = 4, whole = false FROM first
     WHERE f.space = first.space AND f.id = first.id AND f.size = first.size
@@ -46,6 +55,7 @@ pub(in crate::postgres) async fn begin_deleting(
     pool: &Pool,
     lease: &Lease,
     space: &ContentId,
+    cutoff: u64,
     limit: usize,
 ) -> Result<Vec<DroppedFile>, StoreError> {
     let (mut transaction, space) = begin_for_space(pool, lease, space).await?;
@@ -55,6 +65,7 @@ pub(in crate::postgres) async fn begin_deleting(
             rows = sqlx::query_as(statement)
                 .bind(space)
                 .bind(to_limit(limit))
+                .bind(to_integer(cutoff))
                 .fetch_all(&mut *transaction)
                 .await
                 .map_err(failed)?;

@@ -125,7 +125,7 @@ pub(in crate::postgres) async fn lose(
 ) -> Result<(), StoreError> {
     let (mut transaction, space) = begin_for_space(pool, lease, space).await?;
     let lost: Vec<KeptColumns> = sqlx::query_as(
-        "UPDATE files SET stage = 4, since = extract(epoch FROM now())::bigint, whole = false
+        "UPDATE files SET stage = 4, since = 0, whole = false
          WHERE space = $1 AND id = $2 AND stage = 1 RETURNING id, size, writer",
     )
     .bind(space)

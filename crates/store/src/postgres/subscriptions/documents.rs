@@ -88,10 +88,12 @@ pub(super) async fn documents_to_delete(
 pub(super) async fn mark_document_deleted(
     pool: &Pool,
     id: &SubscriptionId,
+    revision: u64,
 ) -> Result<(), StoreError> {
     let mut connection = pool.get().await?;
-    sqlx::query("DELETE FROM forgotten_subscriptions WHERE id = $1")
+    sqlx::query("DELETE FROM forgotten_subscriptions WHERE id = $1 AND revision <= $2")
         .bind(id.to_string())
+        .bind(to_integer(revision))
         .execute(&mut *connection)
         .await
         .map_err(failed)?;

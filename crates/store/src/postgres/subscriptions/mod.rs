@@ -129,8 +129,12 @@ impl Subscriptions for PostgresStore {
             .await
     }
 
-    async fn mark_document_deleted(&self, id: &SubscriptionId) -> Result<(), StoreError> {
-        self.within(documents::mark_document_deleted(&self.pool, id))
+    async fn mark_document_deleted(
+        &self,
+        id: &SubscriptionId,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        self.within(documents::mark_document_deleted(&self.pool, id, revision))
             .await
     }
 

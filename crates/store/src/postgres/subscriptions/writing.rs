@@ -27,7 +27,7 @@ const MAKE: &str = "INSERT INTO subscriptions
 const RESTORE: &str = "INSERT INTO subscriptions
         (id, paid_until, since, revision, documented, invoice_at, quota, carry, details)
     SELECT $1, $2, $3, $4, $4, $5, $6, $7, $8
-    WHERE NOT EXISTS (SELECT FROM forgotten_subscriptions WHERE id = $1)
+    WHERE NOT EXISTS (SELECT FROM forgotten_subscriptions WHERE id = $1 AND revision >= $4)
     ON CONFLICT (id) DO NOTHING";
 
 const REPLACE: &str = "UPDATE subscriptions
@@ -149,6 +149,7 @@ pub(super) async fn forget(
              DELETE FROM subscriptions WHERE id = $1 AND revision = $2 RETURNING id, revision, carry
          ), noted AS (
              INSERT INTO forgotten_subscriptions (id, revision) SELECT id, revision FROM forgotten
+             ON CONFLICT (id) DO UPDATE SET revision = excluded.revision
          )
          SELECT carry FROM forgotten",
     )

@@ -7,27 +7,34 @@ use sqlx::SqlitePool;
 use super::super::arrays::files_json;
 use super::super::error::failed;
 use super::super::lease::begin_for_space;
-use super::super::spaces::of_shard;
 use super::move_counters;
-use crate::codec::{DroppedColumns, dropped_file, to_limit};
+use crate::codec::{DroppedColumns, dropped_file, id, to_integer, to_limit};
 use crate::{DroppedFile, Lease, Shard, StoreError};
 
 /// Off an index of those there are.
 pub(in crate::sqlite) const SPACES_WITH_DROPPED_FILES: &str = "SELECT id FROM spaces
-    WHERE shard = ?1 AND carried = 1 AND files_to_delete_since IS NOT NULL
+    WHERE shard = ?1 AND carried = 1 AND files_to_delete_since <= ?3
     ORDER BY files_to_delete_since, space LIMIT ?2";
 
 pub(in crate::sqlite) async fn spaces_with_dropped_files(
     readers: &SqlitePool,
     shard: Shard,
+    cutoff: u64,
     limit: usize,
 ) -> Result<Vec<ContentId>, StoreError> {
-    of_shard(readers, SPACES_WITH_DROPPED_FILES, shard, limit).await
+    let found: Vec<Vec<u8>> = sqlx::query_scalar(SPACES_WITH_DROPPED_FILES)
+        .bind(shard.0)
+        .bind(to_limit(limit))
+        .bind(to_integer(cutoff))
+        .fetch_all(readers)
+        .await
+        .map_err(failed)?;
+    found.iter().map(|space| id(space)).collect()
 }
 
 pub(in crate::sqlite) const BEGIN_DELETING: &str = "UPDATE files SET stage = 4, whole = 0
     WHERE space = ?1 AND (id, size) IN (
-        SELECT id, size FROM files WHERE space = ?1 AND stage >= 3
+        SELECT id, size FROM files WHERE space = ?1 AND stage >= 3 AND since <= ?3
         ORDER BY since, id, size LIMIT ?2
     )
     RETURNING id, size, writer, upload";
@@ -38,7 +45,7 @@ const BEGIN_DELETING_ALL: &str = "UPDATE files SET stage = 4, whole = 0
     WHERE space = ?1 AND (id, size) IN (
         SELECT f.id, f.size FROM spaces s
         CROSS JOIN files f ON f.space = s.space AND f.stage < 3 AND f.writer IS NOT NULL
-        WHERE s.space = ?1 AND s.deleting_since IS NOT NULL LIMIT ?2
+        WHERE s.space = ?1 AND s.deleting_since IS NOT NULL AND f.since <= ?3 LIMIT ?2
     )
     RETURNING id, size, writer, upload";
 
@@ -46,6 +53,7 @@ pub(in crate::sqlite) async fn begin_deleting(
     writer: &SqlitePool,
     lease: &Lease,
     space: &ContentId,
+    cutoff: u64,
     limit: usize,
 ) -> Result<Vec<DroppedFile>, StoreError> {
     let (mut transaction, space) = begin_for_space(writer, lease, space).await?;
@@ -55,6 +63,7 @@ pub(in crate::sqlite) async fn begin_deleting(
             rows = sqlx::query_as(statement)
                 .bind(space)
                 .bind(to_limit(limit))
+                .bind(to_integer(cutoff))
                 .fetch_all(&mut *transaction)
                 .await
                 .map_err(failed)?;

@@ -124,7 +124,7 @@ pub(in crate::sqlite) async fn lose(
 ) -> Result<(), StoreError> {
     let (mut transaction, space) = begin_for_space(writer, lease, space).await?;
     let lost: Vec<KeptColumns> = sqlx::query_as(
-        "UPDATE files SET stage = 4, since = unixepoch(), whole = 0
+        "UPDATE files SET stage = 4, since = 0, whole = 0
          WHERE space = ?1 AND id = ?2 AND stage = 1 RETURNING id, size, writer",
     )
     .bind(space)

@@ -176,9 +176,14 @@ impl Subscriptions for SqliteStore {
         found.collect()
     }
 
-    async fn mark_document_deleted(&self, id: &SubscriptionId) -> Result<(), StoreError> {
-        sqlx::query("DELETE FROM forgotten_subscriptions WHERE id = ?1")
+    async fn mark_document_deleted(
+        &self,
+        id: &SubscriptionId,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        sqlx::query("DELETE FROM forgotten_subscriptions WHERE id = ?1 AND revision <= ?2")
             .bind(id.to_string())
+            .bind(to_integer(revision))
             .execute(&self.writer)
             .await
             .map_err(failed)?;

@@ -25,7 +25,7 @@ const MAKE: &str = "INSERT INTO subscriptions
 const RESTORE: &str = "INSERT INTO subscriptions
         (id, paid_until, since, revision, documented, invoice_at, quota, carry, details)
     SELECT ?1, ?2, ?3, ?4, ?4, ?5, ?6, ?7, ?8
-    WHERE NOT EXISTS (SELECT 1 FROM forgotten_subscriptions WHERE id = ?1)
+    WHERE NOT EXISTS (SELECT 1 FROM forgotten_subscriptions WHERE id = ?1 AND revision >= ?4)
     ON CONFLICT (id) DO NOTHING";
 
 pub(in crate::sqlite) const REPLACE: &str = "UPDATE subscriptions
@@ -76,7 +76,7 @@ pub(super) async fn forget(
         transaction.rollback().await.map_err(failed)?;
         return Ok(false);
     };
-    sqlx::query("INSERT INTO forgotten_subscriptions (id, revision) VALUES (?1, ?2)")
+    sqlx::query("REPLACE INTO forgotten_subscriptions (id, revision) VALUES (?1, ?2)")
         .bind(id.to_string())
         .bind(to_integer(revision))
         .execute(&mut *transaction)

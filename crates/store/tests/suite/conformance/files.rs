@@ -119,7 +119,9 @@ impl<'store> Pair<'store> {
 
     async fn begin_deleting(&mut self, limit: usize) -> Vec<DroppedFile> {
         let (store, lease, space) = (self.store, &self.lease, &self.space);
-        let begun = store.begin_deleting_files(lease, space, limit).await;
+        let begun = store
+            .begin_deleting_files(lease, space, u64::MAX, limit)
+            .await;
         let mut begun = begun.unwrap();
         begun.sort();
         let dropped = self.model.files.dropped();
@@ -324,7 +326,10 @@ pub(crate) async fn the_space_whose_files_wait_longest_to_be_deleted_comes_first
     second.commit(dropping(1)).await;
     loop {
         first.commit(dropping(1)).await;
-        let order = store.spaces_with_dropped_files(shard, 9).await.unwrap();
+        let order = store
+            .spaces_with_dropped_files(shard, u64::MAX, 9)
+            .await
+            .unwrap();
         assert_eq!(order.len(), 2);
         if order[0] == second.space {
             break;
@@ -332,7 +337,10 @@ pub(crate) async fn the_space_whose_files_wait_longest_to_be_deleted_comes_first
         // Of the same second still.
         first.commit(filling(1, &[file(1)])).await;
     }
-    let one = store.spaces_with_dropped_files(shard, 1).await.unwrap();
+    let one = store
+        .spaces_with_dropped_files(shard, u64::MAX, 1)
+        .await
+        .unwrap();
     assert_eq!(one, [second.space]);
 }
 
@@ -356,14 +364,19 @@ pub(crate) async fn files_go_with_their_space(store: &dyn Store) {
     }
     let (lease, held) = (it.lease, it.space);
     assert!(store.stop_carrying(&lease, &held).await.unwrap());
-    let dropped = store.spaces_with_dropped_files(lease.shard, 9).await;
+    let dropped = store
+        .spaces_with_dropped_files(lease.shard, u64::MAX, 9)
+        .await;
     assert_eq!(dropped.unwrap(), []);
     assert_eq!(store.kept_file(&held, &file(2).id).await.unwrap(), None);
     assert!(store.begin_deleting(&lease, &held).await.unwrap());
     // First what is dropped, then all else that the bucket has something of; named or not.
     let mut deleted = Vec::new();
     loop {
-        let begun = store.begin_deleting_files(&lease, &held, 1).await.unwrap();
+        let begun = store
+            .begin_deleting_files(&lease, &held, u64::MAX, 1)
+            .await
+            .unwrap();
         let Some(file) = begun.first() else {
             break;
         };
@@ -482,4 +495,20 @@ pub(crate) async fn whatever_happens_to_files_gives_what_the_model_gives(store: 
 async fn waiting(store: &dyn Store) -> u64 {
     let all: Vec<Shard> = (0..store.shards()).map(Shard).collect();
     store.behind(&all, 100).await.unwrap().files_to_fetch
+}
+
+pub(crate) async fn a_dropped_file_waits_for_its_cutoff(store: &dyn Store) {
+    let mut it = Pair::carry(store, 1).await;
+    it.commit(naming(1, &[file(1)])).await;
+    assert!(it.keep(file(1), WRITER).await);
+    it.commit(dropping(1)).await;
+    let cutoff = 1_000;
+    for due in [0, 1] {
+        let spaces = store.spaces_with_dropped_files(it.lease.shard, cutoff, 9);
+        assert_eq!(spaces.await.unwrap().len(), due);
+        let files = store.begin_deleting_files(&it.lease, &it.space, cutoff, 9);
+        assert_eq!(files.await.unwrap().len(), due);
+        // As if the clock had been ahead and was corrected.
+        store.clamp_timestamps(1_000).await.unwrap();
+    }
 }

@@ -187,7 +187,9 @@ impl FilesModel {
         self.check_kept(store, space).await;
         self.check_withheld(store, space).await;
         let shard = store.shard_of(&space);
-        let dropped = store.spaces_with_dropped_files(shard, usize::MAX).await;
+        let dropped = store
+            .spaces_with_dropped_files(shard, u64::MAX, usize::MAX)
+            .await;
         let is_among = dropped.unwrap().contains(&space);
         assert_eq!(is_among, !self.dropped().is_empty());
     }

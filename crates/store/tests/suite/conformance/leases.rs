@@ -104,7 +104,9 @@ async fn refuses_every_write(store: &dyn Store, stale: &Lease) {
     assert!(is_fenced(noted.await));
     assert!(is_fenced(store.keep_file(stale, &held, &one, writer).await));
     assert!(is_fenced(store.lose_file(stale, &held, &one.id).await));
-    assert!(is_fenced(store.begin_deleting_files(stale, &held, 9).await));
+    assert!(is_fenced(
+        store.begin_deleting_files(stale, &held, u64::MAX, 9).await
+    ));
     let ended = store.end_deleting_files(stale, &held, &[one]).await;
     assert!(is_fenced(ended));
 }

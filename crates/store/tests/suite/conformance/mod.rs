@@ -88,6 +88,7 @@ macro_rules! conformance_tests {
             files::of_two_sizes_of_one_id_one_is_kept,
             files::a_file_that_is_lost_is_fetched_again_once_it_is_deleted,
             files::the_file_wanted_last_comes_first,
+            files::a_dropped_file_waits_for_its_cutoff,
             files::the_space_whose_files_wait_longest_to_be_deleted_comes_first,
             files::files_go_with_their_space,
             files::a_space_never_held_has_no_files,

@@ -248,7 +248,8 @@ pub(crate) async fn a_forgotten_subscriptions_document_is_deleted_unless_it_is_m
     let to_delete = async |limit| store.documents_to_delete(limit).await.unwrap();
     assert_eq!(to_delete(2).await.len(), 2);
     write(store, &at_revision(1, 6), None, None).await.unwrap();
-    store.mark_document_deleted(&id(2)).await.unwrap();
+    store.mark_document_deleted(&id(2), 5).await.unwrap();
+    store.mark_document_deleted(&id(3), 4).await.unwrap();
     assert_eq!(to_delete(9).await, [(id(3), 5)]);
     assert!(forget(1, 6).await);
     assert!(to_delete(9).await.contains(&(id(1), 6)));

@@ -119,3 +119,28 @@ async fn asking_for_a_lease_that_another_has_keeps_nobody_from_writing() {
     assert!(runs_out_in > Duration::ZERO && runs_out_in <= AN_HOUR);
     passed.run("ROLLBACK").await;
 }
+
+#[tokio::test]
+async fn a_lease_renewed_in_the_future_is_taken_over_and_late_listings_are_redone() {
+    let fresh = fresh().await;
+    let store = &fresh.store;
+    let (space, old) = carry(&**store, 1).await;
+    let mut meddler = Meddler::at(&fresh.server).await;
+    meddler
+        .run("UPDATE leases SET renewed = renewed + '400 days', runs_out = runs_out + '400 days'")
+        .await;
+    let taken = store.take_lease(old.shard, holder(2), AN_HOUR).await;
+    let TakeLease::Taken(new) = taken.unwrap() else {
+        panic!("the lease outlived the clock correction");
+    };
+    let third = store.take_lease(old.shard, holder(3), AN_HOUR).await;
+    assert!(matches!(third, Ok(TakeLease::HeldByOther { .. })));
+
+    let pending = async || store.spaces_to_list(new.shard, 9).await.unwrap();
+    let revision = pending().await[0].row.revision;
+    store.mark_listed(&new, &space, revision).await.unwrap();
+    assert!(pending().await.is_empty());
+    let late = store.mark_listed(&old, &space, revision - 1).await;
+    assert!(matches!(late, Err(StoreError::Fenced)));
+    assert_eq!(pending().await.len(), 1);
+}

@@ -132,7 +132,9 @@ async fn a_deletion_of_files_cut_at_any_statement_is_begun_and_ended_or_not() {
     cuts.everywhere(
         dropped,
         async |store, (lease, _)| {
-            let begun = store.begin_deleting_files(lease, &space(1), 9).await;
+            let begun = store
+                .begin_deleting_files(lease, &space(1), u64::MAX, 9)
+                .await;
             begun.map(|files| assert_eq!(files.len(), 1))
         },
         async |store, (_, model)| {
@@ -145,7 +147,9 @@ async fn a_deletion_of_files_cut_at_any_statement_is_begun_and_ended_or_not() {
     cuts.everywhere(
         async |store| {
             let (lease, mut model) = dropped(store).await;
-            let begun = store.begin_deleting_files(&lease, &space(1), 9).await;
+            let begun = store
+                .begin_deleting_files(&lease, &space(1), u64::MAX, 9)
+                .await;
             model.files.begin_deleting(&begun.unwrap());
             (lease, model)
         },

@@ -195,9 +195,13 @@ async fn take_every_step_of_files(
         ..Batch::default()
     };
     commit(store, lease, held, drops).await;
-    let waiting = store.spaces_with_dropped_files(lease.shard, 10).await;
+    let waiting = store
+        .spaces_with_dropped_files(lease.shard, u64::MAX, 10)
+        .await;
     assert_eq!(waiting.unwrap(), [held]);
-    let begun = store.begin_deleting_files(lease, &held, 1_000).await;
+    let begun = store
+        .begin_deleting_files(lease, &held, u64::MAX, 1_000)
+        .await;
     let gone: Vec<_> = begun.unwrap().iter().map(|file| file.named).collect();
     assert_eq!(gone.len() as u64, count);
     let ended = store.end_deleting_files(lease, &held, &gone).await;
@@ -351,7 +355,10 @@ async fn take_every_step_of_hosting(store: &dyn Database, from: u32, count: u32)
         store.end_deleting(&lease, &space).await.unwrap();
     }
     assert!(!store.documents_to_delete(3).await.unwrap().is_empty());
-    store.mark_document_deleted(&there.id).await.unwrap();
+    store
+        .mark_document_deleted(&there.id, there.revision)
+        .await
+        .unwrap();
     let documented = [(Subscription::new(there.id, 0), None)];
     store.restore_subscriptions(&documented).await.unwrap();
 }
@@ -408,7 +415,7 @@ async fn every_table_of_entries_is_searched_by_an_index() {
     .fetch_all(&mut meddler.0)
     .await
     .unwrap();
-    assert_eq!(searched.len(), 29);
+    assert_eq!(searched.len(), 30);
     for row in searched {
         let table: String = row.get(0);
         let (gone_through, by_index): (i64, i64) = (row.get(1), row.get(2));

@@ -24,10 +24,10 @@ async fn what_was_given_up_is_deleted_once_it_is_due_and_not_before() {
         carrier.have_carried(&mut account, &club).await;
         carrier.subscribe(&account, None, delete_at).await;
         assert!(!carrier.is_held(&club).await && !carrier.is_held(&account.carry).await);
-        let deleted = &carrier.host.metrics.deleted;
+        let deleted = &carrier.host.metrics.deletions;
         if is_deleted {
             let wait = async {
-                while deleted.get() < 2 {
+                while deleted.count(bucket::DeletionKind::Space) < 2 {
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }
             };
@@ -36,7 +36,7 @@ async fn what_was_given_up_is_deleted_once_it_is_due_and_not_before() {
             assert_eq!(known, None);
         } else {
             tokio::time::sleep(Duration::from_millis(500)).await;
-            assert_eq!(deleted.get(), 0);
+            assert_eq!(deleted.count(bucket::DeletionKind::Space), 0);
             carrier.attach(&account).await;
             carrier.until_held(&club, true).await;
         }
@@ -133,10 +133,23 @@ async fn what_the_database_fails_at_is_done_once_it_can() {
     let give_up = async |carrier: &mut Carrier| carrier.subscribe(&other, None, 1).await;
     let step = "UPDATE OF deleting_since ON spaces";
     carrier.failing_at(step, give_up).await;
-    assert_eq!(carrier.host.metrics.deleted.get(), 0);
+    assert_eq!(
+        carrier
+            .host
+            .metrics
+            .deletions
+            .count(bucket::DeletionKind::Space),
+        0
+    );
     carrier.mend().await;
     let wait = async {
-        while carrier.host.metrics.deleted.get() == 0 {
+        while carrier
+            .host
+            .metrics
+            .deletions
+            .count(bucket::DeletionKind::Space)
+            == 0
+        {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };

@@ -174,5 +174,5 @@ async fn nothing_is_deleted_while_a_space_is_not_back() {
         .restores_nothing
         .store(false, Ordering::SeqCst);
     host.front.join(2, lost.space.id(), key(2).did()).await;
-    eventually!(host.metrics.deleted.get() > 0);
+    eventually!(host.metrics.deletions.count(bucket::DeletionKind::Space) > 0);
 }

@@ -1,0 +1,79 @@
+//! Logs and counts deletions. `docs/deletion.md` lists the paths and their guards.
+
+use prometheus::{IntCounterVec, Opts, Registry};
+
+/// The kind of data that was deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeletionKind {
+    /// A lapsed subscription's row.
+    Subscription,
+    /// A lapsed subscription's backup.
+    SubscriptionBackup,
+    /// A whole space.
+    Space,
+    /// The records outside `sys.*` of one carry space.
+    PrunedSpace,
+    /// A space's document under `host/carried/`.
+    SpaceIndex,
+    /// A segment.
+    Segment,
+    /// A file with its chunk list.
+    File,
+    /// A store writer's marker.
+    WriterMarker,
+    /// An abandoned upload in a folder bucket.
+    Upload,
+}
+
+/// Metric labels, in the order of [`DeletionKind`].
+const LABELS: [&str; 9] = [
+    "subscription",
+    "subscription_backup",
+    "space",
+    "pruned_space",
+    "space_index",
+    "segment",
+    "file",
+    "writer_marker",
+    "upload",
+];
+
+/// Records deletions. Clones share their counters; the default only logs.
+#[derive(Clone, Debug, Default)]
+pub struct DeletionLog(Option<IntCounterVec>);
+
+impl DeletionLog {
+    /// Creates a log that also counts in `registry`.
+    ///
+    /// # Errors
+    /// The metric is already registered.
+    pub fn register(registry: &Registry) -> Result<DeletionLog, prometheus::Error> {
+        let help = "Items deleted from the database or the bucket";
+        let counters =
+            IntCounterVec::new(Opts::new("minca_host_deletions_total", help), &["kind"])?;
+        // Export zeros, so that `increase()` sees the first deletion.
+        for label in LABELS {
+            counters.with_label_values(&[label]);
+        }
+        registry.register(Box::new(counters.clone()))?;
+        Ok(DeletionLog(Some(counters)))
+    }
+
+    /// Records that `count` items were deleted.
+    pub fn record(&self, kind: DeletionKind, count: usize) {
+        if count == 0 {
+            return;
+        }
+        let kind = LABELS[kind as usize];
+        tracing::info!(kind, count, "deleted");
+        if let Some(counters) = &self.0 {
+            counters.with_label_values(&[kind]).inc_by(count as u64);
+        }
+    }
+
+    /// The number of items counted so far.
+    pub fn count(&self, kind: DeletionKind) -> u64 {
+        let counters = self.0.as_ref();
+        counters.map_or(0, |it| it.with_label_values(&[LABELS[kind as usize]]).get())
+    }
+}
