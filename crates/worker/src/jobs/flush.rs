@@ -18,6 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Duration, Instant, timeout};
 
 use super::MIN_INTERVAL;
+use super::breaker::CircuitBreaker;
 use crate::config::WorkerConfig;
 use crate::shared::Shared;
 use crate::system::{fresh_id, seconds_since_1970};
@@ -37,6 +38,7 @@ pub(crate) struct FlushQueue {
     policy: FlushPolicy,
     state: Mutex<State>,
     spaces: Queue<ContentId>,
+    breaker: CircuitBreaker,
     oversized: Semaphore,
     shards: Queue<Shard>,
 }
@@ -85,6 +87,7 @@ impl FlushQueue {
             policy,
             state: Mutex::default(),
             spaces: Queue::default(),
+            breaker: CircuitBreaker::new(policy.after.min(Duration::from_secs(10))),
             oversized: Semaphore::new(OVERSIZED_CONCURRENCY),
             shards: Queue::default(),
         }
@@ -102,6 +105,10 @@ impl FlushQueue {
     pub(crate) fn pulling(&self, space: ContentId) -> PullGuard<'_> {
         self.state.lock().pulling.insert(space);
         PullGuard { queue: self, space }
+    }
+
+    pub(super) fn breaker(&self) -> &CircuitBreaker {
+        &self.breaker
     }
 
     pub(super) fn scan(&self, shard: Shard) {
@@ -245,11 +252,20 @@ async fn flush(shared: Arc<Shared>, space: ContentId) -> Result<Next, Error> {
 async fn write_segment(shared: &Shared, lease: &Lease, space: ContentId) -> Result<Flushed, Error> {
     let (store, bucket) = (&*shared.store, &shared.bucket);
     let (now, size) = (seconds_since_1970(), shared.config.segment_bytes);
-    let flushed = match flush_space(store, bucket, lease, &space, fresh_id()?, now, size).await {
-        // The space was deleted while it was queued.
-        Err(bucket::FlushError::Store(StoreError::NotHeld)) => Flushed::default(),
-        result => result?,
+    let writer = fresh_id()?;
+    let write = async {
+        match flush_space(store, bucket, lease, &space, writer, now, size).await {
+            // The space was deleted while it was queued.
+            Err(bucket::FlushError::Store(StoreError::NotHeld)) => Ok(Flushed::default()),
+            result => result,
+        }
     };
+    let flushed = shared
+        .queues
+        .flush
+        .breaker
+        .call(bucket, Box::pin(write))
+        .await?;
     shared.metrics.segments.inc_by(flushed.segments);
     Ok(flushed)
 }
@@ -259,6 +275,7 @@ async fn write_segment(shared: &Shared, lease: &Lease, space: ContentId) -> Resu
 pub(crate) async fn flush_all(shared: &Shared) -> bool {
     let (store, queues) = (&shared.store, &shared.queues);
     let leases = shared.held.borrow().clone();
+    queues.flush.breaker.close();
     let mut runs = FuturesUnordered::new();
     for shard in shared.shards() {
         // The store's wrapper logs its errors.
@@ -285,10 +302,8 @@ pub(crate) async fn flush_all(shared: &Shared) -> bool {
             Ok(None) => break,
             Ok(Some(true)) => {}
             // If the whole bucket is down, do not wait for each space to fail in turn.
-            Ok(Some(false)) => match timeout(STALL_TIMEOUT, shared.bucket.probe()).await {
-                Ok(Ok(())) => is_complete = false,
-                _ => return false,
-            },
+            Ok(Some(false)) if queues.flush.breaker.outage().is_some() => return false,
+            Ok(Some(false)) => is_complete = false,
             Err(_) if shared.metrics.segments.get() > segments => {}
             Err(_) => {
                 tracing::warn!(

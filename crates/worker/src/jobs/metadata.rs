@@ -52,7 +52,9 @@ impl SpaceJob for Metadata {
         if shared.carrying.as_ref().is_some_and(|it| it.others_write()) {
             shared.queues.disconnect.trigger(Some(space));
         }
-        list_space(&*shared.store, &shared.bucket, lease, &unlisted).await?;
+        let write = Box::pin(list_space(&*shared.store, &shared.bucket, lease, &unlisted));
+        let breaker = shared.queues.flush.breaker();
+        breaker.call(&shared.bucket, write).await?;
         Ok(Next::Done)
     }
 }

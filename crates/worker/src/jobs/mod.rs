@@ -3,6 +3,7 @@
 //! The database records all pending work. Scans and local commits put it into in-memory queues keyed
 //! by space, so a slow or failing space occupies one slot of one job and nothing else.
 
+mod breaker;
 mod compact;
 mod flush;
 mod gc;
