@@ -11,9 +11,8 @@ use minca_sync::message::Message;
 
 use crate::conversation::is_of_changes;
 use crate::event::{Millis, PeerId, PeerMessage};
-use crate::ledger::Ledger;
 use crate::party::Party;
-use crate::rate::{Over, Rate};
+use crate::rate::{Over, Rate, RateLimiter};
 
 /// Parties remembered at most: as many as there are peers in a space, by default.
 const PARTIES: usize = 1_024;
@@ -58,7 +57,7 @@ impl Payer {
 /// What was done for whom in one space.
 #[derive(Debug)]
 pub(crate) struct Allowances {
-    by_party: Ledger<Party>,
+    by_party: RateLimiter<Party>,
     /// Of those who used theirs up, how many messages of changes were taken since.
     changes: HashMap<Party, Rate>,
     /// Microseconds done for each address that the driver wasn't told of.
@@ -79,7 +78,7 @@ impl Allowances {
     /// So many microseconds of work a minute.
     pub(crate) fn per_minute(micros: u64) -> Allowances {
         Allowances {
-            by_party: Ledger::new(micros, PARTIES),
+            by_party: RateLimiter::per_minute(micros, PARTIES),
             changes: HashMap::new(),
             untold: HashMap::new(),
             is_to_tell: false,
@@ -99,7 +98,7 @@ impl Allowances {
         if payer == Payer::HOST || micros == 0 {
             return;
         }
-        self.by_party.worked(payer.party, micros, self.now);
+        self.by_party.charge(payer.party, micros, self.now);
         let untold = self.untold.entry(payer.address).or_default();
         *untold = untold.saturating_add(micros);
         self.is_to_tell |= *untold >= TOLD_EACH || self.untold.len() >= TOLD_AT;
@@ -206,8 +205,8 @@ impl Allowances {
         // The space may be closed before more is done.
         self.is_to_tell |= was_last;
         let now = self.now;
-        self.by_party.forget_paid(now);
-        self.changes.retain(|_, changes| !changes.is_whole(now));
+        self.by_party.prune(now);
+        self.changes.retain(|_, changes| !changes.is_refilled(now));
         self.held_until.retain(|_, until| *until > now);
     }
 

@@ -26,8 +26,9 @@ impl Engine {
     }
 
     /// Charges a peer for so many microseconds of checking versions it sent.
-    pub(crate) fn checked(&mut self, id: PeerId, micros: u64) {
-        self.charge(id, micros / self.config.charged_of_turns.max(1));
+    pub(crate) fn checked(&mut self, payer: Payer, micros: u64) {
+        self.allowances
+            .worked(payer, micros / self.config.charged_of_turns.max(1));
     }
 
     /// Charges a peer for so many bytes of files made ready for it.

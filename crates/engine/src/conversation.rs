@@ -305,7 +305,7 @@ impl Engine {
             false => lane,
         };
         let micros = self.config.micros_to_check(versions.len(), bytes);
-        self.checked(id, micros);
+        self.checked(payer, micros);
         self.effects.push(Effect::Verify {
             job,
             party: payer.party,
@@ -326,7 +326,7 @@ impl Engine {
         let Some(verified) = self.intake.verified(job, outcomes, &self.waiting) else {
             return;
         };
-        self.checked(verified.peer, notes * self.config.micros_per_note);
+        self.checked(verified.payer, notes * self.config.micros_per_note);
         for (claimed, refusal) in verified.refused {
             self.count(Count::Answer(Answer::Refused));
             self.count(Count::Refused(refusal.reason()));

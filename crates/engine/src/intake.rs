@@ -92,6 +92,8 @@ pub(crate) struct Take {
 
 /// A take as it came out of the pool.
 pub(crate) struct Verified {
+    /// Recorded on arrival, because the peer may have left since.
+    pub(crate) payer: Payer,
     pub(crate) peer: PeerId,
     pub(crate) did: Did,
     /// With the ids they claimed, where those were ids.
@@ -261,6 +263,7 @@ impl Intake {
         take.left = passed.len();
         take.checked = Some(passed);
         Some(Verified {
+            payer: take.payer,
             peer: take.peer,
             did: take.did,
             refused,

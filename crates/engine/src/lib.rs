@@ -41,7 +41,6 @@ mod intake;
 mod item_sets;
 mod judging;
 mod landing;
-mod ledger;
 mod loading;
 mod memory;
 mod noted;
@@ -69,9 +68,9 @@ pub use event::{
     Answer, Count, Effect, Event, JobId, Lane, Millis, PeerId, PeerMessage, StoreFailure,
 };
 pub use files::{FileEffect, FileEvent, FileFrame, FileKept, FileRead, file_frames};
-pub use ledger::Ledger;
 pub use memory::Memory;
 pub use party::{Party, PeerTurns};
+pub use rate::RateLimiter;
 pub use remembered::Remembered;
 pub use standing::{CorruptAccess, Judge};
 pub use turns::Turns;

@@ -3,26 +3,29 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use engine::{Ledger, Millis};
+use engine::{Millis, RateLimiter};
 
 /// Addresses remembered at most.
 const ADDRESSES: usize = 100_000;
 
 #[derive(Debug)]
-pub(crate) struct AddressWork(Mutex<Ledger<u64>>);
+pub(crate) struct AddressWork(Mutex<RateLimiter<u64>>);
 
 impl AddressWork {
     /// So many microseconds a minute for each address.
     pub(crate) fn new(micros_per_minute: u64) -> AddressWork {
-        AddressWork(Mutex::new(Ledger::new(micros_per_minute, ADDRESSES)))
+        AddressWork(Mutex::new(RateLimiter::per_minute(
+            micros_per_minute,
+            ADDRESSES,
+        )))
     }
 
     /// Notes what was done for an address. Gives until when nothing more is to be, if that was too
     /// much.
     pub(crate) fn worked(&self, address: u64, micros: u64, now: Millis) -> Option<Millis> {
-        let mut ledger = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        ledger.worked(address, micros, now);
-        Some(ledger.free_at(&address)).filter(|free_at| *free_at > now)
+        let mut limiter = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        limiter.charge(address, micros, now);
+        Some(limiter.free_at(&address)).filter(|free_at| *free_at > now)
     }
 }
 
@@ -34,7 +37,7 @@ mod tests {
     fn an_address_waits_once_its_minute_is_used_up_and_no_other() {
         let work = AddressWork::new(1_000_000);
         assert_eq!(work.worked(1, 999_999, 0), None);
-        assert_eq!(work.worked(1, 10_001, 0), Some(600));
+        assert_eq!(work.worked(1, 10_000, 0), Some(600));
         assert_eq!(work.worked(2, 10_000, 0), None);
         assert_eq!(work.worked(1, 10_000, 1_200), None);
     }

@@ -1,65 +1,57 @@
-//! How often anybody may ask (08 §17.2). The time is an argument.
+//! Rate limits of the hosting API (08 §17.2), on the monotonic clock.
 
-use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::Duration;
 
+use engine::{Millis, RateLimiter};
 use tokio::time::Instant;
 
-/// Of more in one span nothing is counted, so that strangers can't fill the memory: they have
-/// as many keys and addresses as they like. Some 10 MB.
-const MOST_COUNTED: usize = 100_000;
+/// Bounds memory, because clients can create keys and IPv6 addresses freely.
+const MAX_KEYS: usize = 100_000;
 
-/// Counts what each did since a span of time began, and forgets it all when the next one does.
+/// A request limit per key.
 pub(super) struct Limit<K> {
-    most: u32,
-    span: Duration,
-    counts: HashMap<K, u32>,
-    since: Instant,
+    limiter: RateLimiter<K>,
+    epoch: Instant,
 }
 
 impl<K: Eq + Hash> Limit<K> {
-    /// Lets each do `most` in every `span`.
-    pub(super) fn new(most: u32, span: Duration, now: Instant) -> Limit<K> {
+    /// Allows each key `count` requests per `period`.
+    pub(super) fn new(count: u32, period: Duration, now: Instant) -> Limit<K> {
         Limit {
-            most,
-            span,
-            counts: HashMap::new(),
-            since: now,
+            limiter: RateLimiter::new(count.into(), millis(period), MAX_KEYS),
+            epoch: now,
         }
     }
 
-    /// Counts one more of somebody who may do it still; how long to wait, of any other.
-    pub(super) fn take(&mut self, who: K, now: Instant) -> Result<(), Duration> {
-        match self.wait(&who, now) {
-            Some(wait) => Err(wait),
-            None => {
-                self.count(who, now);
-                Ok(())
-            }
+    /// Counts a request if it is allowed, and otherwise returns the time to wait.
+    pub(super) fn take(&mut self, key: K, now: Instant) -> Result<(), Duration> {
+        if let Some(wait) = self.wait(&key, now) {
+            return Err(wait);
         }
+        self.count(key, now);
+        Ok(())
     }
 
-    /// How long one that did all it may has to wait; `None` for any other.
-    pub(super) fn wait(&self, who: &K, now: Instant) -> Option<Duration> {
-        let left = self
-            .span
-            .checked_sub(now.saturating_duration_since(self.since))?;
-        let did = self.counts.get(who).copied().unwrap_or_default();
-        (did >= self.most && !left.is_zero()).then_some(left)
+    /// The time until the key's next request is allowed, if it is throttled.
+    pub(super) fn wait(&self, key: &K, now: Instant) -> Option<Duration> {
+        let wait = self
+            .limiter
+            .free_at(key)
+            .saturating_sub(millis(now - self.epoch));
+        (wait > 0).then(|| Duration::from_millis(wait))
     }
 
-    /// Counts one more.
-    pub(super) fn count(&mut self, who: K, now: Instant) {
-        if now.saturating_duration_since(self.since) >= self.span {
-            self.counts = HashMap::new();
-            self.since = now;
-        }
-        if self.counts.len() < MOST_COUNTED || self.counts.contains_key(&who) {
-            let did = self.counts.entry(who).or_default();
-            *did = did.saturating_add(1);
+    /// Counts a request unless the key is throttled, so that retries do not extend `Retry-After`.
+    pub(super) fn count(&mut self, key: K, now: Instant) {
+        if self.wait(&key, now).is_none() {
+            self.limiter.charge(key, 1, millis(now - self.epoch));
         }
     }
+}
+
+fn millis(duration: Duration) -> Millis {
+    duration.as_millis().try_into().unwrap_or(Millis::MAX)
 }
 
 #[cfg(test)]
@@ -67,32 +59,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_may_do_so_much_until_the_span_is_out() {
-        let start = Instant::now();
-        let mut counts = Limit::new(3, Duration::from_secs(60), start);
-        let at = |seconds| start + Duration::from_secs(seconds);
-        for _ in 0..3 {
-            assert_eq!(counts.wait(&"one", at(10)), None);
-            counts.count("one", at(10));
+    fn keys_beyond_the_table_size_are_limited_and_retries_add_no_delay() {
+        let (now, minute) = (Instant::now(), Duration::from_secs(60));
+        let mut limit = Limit::new(1, minute, now);
+        for key in 0..=MAX_KEYS {
+            assert_eq!(limit.take(key, now), Ok(()));
         }
-        assert_eq!(counts.wait(&"one", at(10)), Some(Duration::from_secs(50)));
-        assert_eq!(counts.wait(&"one", at(59)), Some(Duration::from_secs(1)));
-        assert_eq!(counts.wait(&"other", at(10)), None);
-        assert_eq!(counts.wait(&"one", at(60)), None);
-        counts.count("one", at(70));
-        assert_eq!(counts.wait(&"one", at(71)), None);
-        assert_eq!(counts.counts.len(), 1);
-    }
-
-    #[test]
-    fn strangers_without_end_are_not_all_remembered() {
-        let start = Instant::now();
-        let mut counts = Limit::new(1, Duration::from_secs(60), start);
-        for who in 0..MOST_COUNTED + 10 {
-            counts.count(who, start);
-        }
-        assert_eq!(counts.counts.len(), MOST_COUNTED);
-        assert!(counts.wait(&0, start).is_some());
-        assert!(counts.wait(&MOST_COUNTED, start).is_none());
+        limit.count(MAX_KEYS, now);
+        assert_eq!(limit.take(MAX_KEYS, now), Err(minute));
+        assert_eq!(limit.take(MAX_KEYS, now + minute), Ok(()));
     }
 }
