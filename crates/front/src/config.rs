@@ -1,6 +1,6 @@
 //! What an operator may change, with the defaults of 04 §7.
 
-use crate::address::TrustedProxy;
+use crate::proxy::TrustedProxy;
 use crate::rate::Rate;
 use crate::suspended::SuspendedAddresses;
 use minca_record::did::Did;
@@ -50,7 +50,8 @@ pub struct FrontConfig {
 pub struct Limits {
     /// Connections that speak plain HTTP or haven't asked for anything yet; one more gets `503`.
     pub http_connections: usize,
-    /// Those of one TCP address, a trusted proxy's excepted; one more gets `429`.
+    /// The same per address, with `429`. Behind a trusted proxy it limits each client's
+    /// concurrent requests instead.
     pub http_connections_per_address: usize,
     /// Open sockets, all; over it upgrades get `503`.
     pub sockets: usize,

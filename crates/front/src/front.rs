@@ -157,7 +157,7 @@ where
         let is_proxy = shared
             .trusted_proxy
             .as_ref()
-            .is_some_and(|proxy| proxy.dials_from(from.ip()));
+            .is_some_and(|proxy| proxy.trusts(from.ip()));
         let most = match is_proxy {
             true => usize::MAX,
             false => shared.limits.http_connections_per_address,

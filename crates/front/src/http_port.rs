@@ -1,6 +1,7 @@
 //! HTTP on the host's port (04 §3), up to the point where a socket becomes a WebSocket.
 
-use crate::address::client_address;
+use crate::address::AddressKey;
+use crate::cors;
 use crate::places::{NoPlace, Place};
 use crate::shared::{Phase, Shared};
 use crate::upgrade::{asks_for_websocket, examine};
@@ -12,7 +13,7 @@ use http::header::{
     CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, SEC_WEBSOCKET_ACCEPT,
     SEC_WEBSOCKET_VERSION, UPGRADE,
 };
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::ext::ReasonPhrase;
 use hyper::server::conn::http1;
@@ -169,7 +170,11 @@ where
         if error.is_timeout() && !outcome.answered {
             let status = StatusCode::REQUEST_TIMEOUT;
             shared.metrics.http_answer("other", status, header_wait);
-            let _ = io.write_all(REQUEST_TIMEOUT).await;
+            let response = format!(
+                "HTTP/1.1 {status}\r\n{}Connection: close\r\nContent-Length: 0\r\n\r\n",
+                cors::RAW_HEADERS
+            );
+            let _ = io.write_all(response.as_bytes()).await;
         }
     }
     let _ = timeout(LINGER, async {
@@ -182,12 +187,44 @@ where
     None
 }
 
-const REQUEST_TIMEOUT: &[u8] =
-    b"HTTP/1.1 408 Request Timeout\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
-
 impl Connection {
     fn outcome(&self) -> std::sync::MutexGuard<'_, Outcome> {
         self.outcome.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Resolved per request, because a proxy reuses one connection for many clients.
+    fn client_address(&self, headers: &HeaderMap) -> AddressKey {
+        let (peer, proxy) = (self.from.ip(), self.shared.trusted_proxy.as_ref());
+        AddressKey::of(proxy.map_or(peer, |proxy| proxy.client_address(peer, headers)))
+    }
+
+    /// Applies the per-client limits to a plain request and routes it.
+    async fn route(&self, mut request: Request<Body>) -> Response<Body> {
+        let shared = &self.shared;
+        let address = self.client_address(request.headers());
+        if shared.suspended.has(address) {
+            return self.too_many_requests("suspended");
+        }
+        // Direct clients were counted when their connection was accepted.
+        let is_proxied = address != AddressKey::of(self.from.ip());
+        let max = shared.limits.http_connections_per_address;
+        let permit = is_proxied.then(|| shared.http_per_address.take(address, max));
+        if matches!(permit, Some(None)) {
+            return self.too_many_requests("http_connections_per_address");
+        }
+        request.extensions_mut().insert(address);
+        let Ok(response) = self.router.clone().oneshot(request).await;
+        response
+    }
+
+    /// A `429` with the error body that apps show to the user (08 §6.3).
+    fn too_many_requests(&self, limit: &'static str) -> Response<Body> {
+        self.shared.metrics.limit_took_effect(limit);
+        let mut response = self.no_place(NoPlace::Address);
+        let headers = response.headers_mut();
+        headers.remove(CONTENT_LENGTH);
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        response.map(|_| Body::from(r#"{"error":"too many requests: try again later"}"#))
     }
 
     /// The answer to a request for a WebSocket.
@@ -218,7 +255,7 @@ impl Connection {
         if unready || full.iter().any(|(_, is_full)| *is_full) {
             return self.no_place(NoPlace::Full);
         }
-        let address = client_address(self.from, &request.headers, shared.trusted_proxy.as_ref());
+        let address = self.client_address(&request.headers);
         let place = match shared.places.take(address, Instant::now()) {
             Ok(place) => place,
             Err(no_place) => return self.no_place(no_place),
@@ -276,12 +313,15 @@ async fn answer(
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
     let started = Instant::now();
-    let (mut parts, body) = request.into_parts();
+    let (parts, body) = request.into_parts();
     let target_length = parts
         .uri
         .path_and_query()
         .map_or(0, |target| target.as_str().len());
-    let mut response = if target_length > MAX_TARGET {
+    let mut response = if parts.method == Method::OPTIONS {
+        // Never refused: a failed preflight hides the actual refusal from the page.
+        cors::preflight()
+    } else if target_length > MAX_TARGET {
         refusal(StatusCode::URI_TOO_LONG)
     } else if headers_weigh(&parts.headers) > MAX_HEADERS {
         refusal(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
@@ -292,18 +332,11 @@ async fn answer(
         }
         response
     } else {
-        let proxy = connection.shared.trusted_proxy.as_ref();
-        let address = client_address(connection.from, &parts.headers, proxy);
-        if connection.shared.suspended.has(address) {
-            connection.shared.metrics.limit_took_effect("suspended");
-            connection.no_place(NoPlace::Address)
-        } else {
-            parts.extensions.insert(address);
-            let request = Request::from_parts(parts, Body::new(body));
-            let Ok(response) = connection.router.clone().oneshot(request).await;
-            response
-        }
+        connection
+            .route(Request::from_parts(parts, Body::new(body)))
+            .await
     };
+    cors::allow_any_origin(response.headers_mut());
     connection.outcome().answered = true;
     let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     if connection.shared.phase() >= Phase::Draining && !is_upgrade {

@@ -101,8 +101,9 @@ impl Rejector {
         // the permits wait for the client, so that slow clients cannot stall the accept loop.
         let lingers = self.permits.available_permits() >= MAX_REJECTIONS / 2;
         let response = format!(
-            "HTTP/1.1 {status}\r\nRetry-After: {}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n",
+            "HTTP/1.1 {status}\r\nRetry-After: {}\r\n{}Connection: close\r\nContent-Length: 0\r\n\r\n",
             self.retry_after.as_secs(),
+            crate::cors::RAW_HEADERS,
         );
         tokio::spawn(timeout(REJECTION_TIMEOUT, async move {
             let _permit = permit;

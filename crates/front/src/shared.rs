@@ -1,13 +1,13 @@
 //! What all tasks of a front-end share.
 
 use crate::address::AddressKey;
-use crate::address::TrustedProxy;
 use crate::checks::SignatureChecks;
 use crate::config::{FrontConfig, HostIdentity, Limits, Waits};
 use crate::counted::PerAddress;
 use crate::memory::MessageMemory;
 use crate::metrics::FrontMetrics;
 use crate::places::Places;
+use crate::proxy::TrustedProxy;
 use crate::suspended::SuspendedAddresses;
 use link::ToWorker;
 use link::channel::LinkSender;

@@ -268,6 +268,7 @@ async fn connections_that_only_speak_http_are_bounded_too() {
     let mut answer = Vec::new();
     let _ = over.read_to_end(&mut answer).await;
     assert!(answer.starts_with(b"HTTP/1.1 503 "));
+    assert!(String::from_utf8_lossy(answer.as_ref()).contains("Expose-Headers: retry-after"));
     assert_eq!(host.limited("http_connections"), 1);
 }
 
@@ -357,4 +358,94 @@ async fn a_suspended_address_is_let_in_nowhere_and_loses_what_it_has_open() {
 
     suspended.set([elsewhere]);
     drop(host.admitted(2).await);
+}
+
+fn loopback_proxies() -> Option<TrustedProxy> {
+    Some(TrustedProxy {
+        addresses: vec!["127.0.0.0/8".parse().unwrap()],
+        header: http::HeaderName::from_static("x-forwarded-for"),
+    })
+}
+
+/// Marks a request as sent by `client` through two proxies.
+fn proxied(request: impl AsRef<[u8]>, client: &str) -> Vec<u8> {
+    let line = format!("Host: host\r\nX-Forwarded-For: é, {client}, 127.0.0.9");
+    let request = str::from_utf8(request.as_ref()).unwrap();
+    request.replace("Host: host", &line).into_bytes()
+}
+
+#[tokio::test]
+async fn clients_sharing_a_proxy_connection_are_suspended_separately() {
+    let host = Host::start(|config| {
+        config.trusted_proxy = loopback_proxies();
+        config
+            .suspended
+            .set([AddressKey::of([192, 0, 2, 1].into())]);
+    })
+    .await;
+    let keep_alive = "GET /health HTTP/1.1\r\nHost: host\r\n\r\n";
+    for second in [keep_alive, &upgrade_request("/peer?space=x")] {
+        let requests = [
+            proxied(keep_alive, "192.0.2.2"),
+            proxied(second, "192.0.2.1"),
+        ];
+        let answers = plain(host.address, &requests.concat()).await;
+        let statuses: Vec<_> = answers
+            .split("HTTP/1.1 ")
+            .filter_map(|it| it.get(..3))
+            .collect();
+        assert_eq!(statuses, ["200", "429"]);
+    }
+}
+
+#[tokio::test]
+async fn concurrent_requests_are_limited_per_client_behind_a_proxy() {
+    static STARTED: tokio::sync::Notify = tokio::sync::Notify::const_new();
+    let host = Host::start(|config| {
+        config.trusted_proxy = loopback_proxies();
+        config.limits.http_connections_per_address = 1;
+        let stall = get(|| async {
+            STARTED.notify_one();
+            std::future::pending::<()>().await;
+        });
+        config.extra_routes = Some(Router::new().route("/stall", stall));
+    })
+    .await;
+    let mut stalled = TcpStream::connect(host.address).await.unwrap();
+    stalled
+        .write_all(&proxied(closing("GET /stall"), "192.0.2.1"))
+        .await
+        .unwrap();
+    STARTED.notified().await;
+    for (client, status) in [("192.0.2.1", "429"), ("192.0.2.2", "200")] {
+        let answer = plain(host.address, &proxied(closing("GET /health"), client)).await;
+        assert!(parts(&answer).0.contains(status), "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn web_pages_can_read_every_refusal() {
+    let host = Host::start(|config| {
+        config.trusted_proxy = loopback_proxies();
+        config
+            .suspended
+            .set([AddressKey::of([192, 0, 2, 1].into())]);
+        config.limits.sockets = 0;
+    })
+    .await;
+    for (request, status) in [
+        (proxied(closing("OPTIONS /host"), "192.0.2.1"), "204"),
+        (proxied(closing("GET /host"), "192.0.2.1"), "429"),
+        (upgrade_request("/elsewhere").into_bytes(), "404"),
+        (closing("POST /health"), "405"),
+        (closing(&format!("GET /{}", "a".repeat(3_000))), "414"),
+        (closing("GET /host"), "426"),
+        (proxied(closing("GET /host"), &"a".repeat(17_000)), "431"),
+        (upgrade_request("/peer?space=x").into_bytes(), "503"),
+    ] {
+        let (line, headers, _) = parts(&plain(host.address, &request).await);
+        assert!(line.contains(status), "{line}");
+        assert!(headers.contains("access-control-allow-origin: *"), "{line}");
+        assert!(headers.contains("expose-headers: retry-after"), "{line}");
+    }
 }

@@ -1,6 +1,6 @@
 //! The settings, but for the limits.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -141,8 +141,8 @@ pub struct Config {
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct ProxyConfig {
-    /// Addresses the proxy dials from, separated by commas. Only from these is the
-    /// header believed [default: none, so no proxy]
+    /// Addresses or CIDR ranges of all trusted proxies, separated by commas. The header is
+    /// ignored on connections from other addresses [default: none, so no proxy]
     #[arg(
         id = "proxy.addresses",
         long = "proxy-addresses",
@@ -150,9 +150,10 @@ pub struct ProxyConfig {
         value_delimiter = ','
     )]
     #[serde(default)]
-    pub addresses: Vec<IpAddr>,
+    pub addresses: Vec<front::ProxyRange>,
 
-    /// Header the proxy appends the client's address to
+    /// Header in which proxies report the client's address, such as x-forwarded-for, forwarded
+    /// or x-real-ip
     #[arg(
         id = "proxy.header",
         long = "proxy-header",

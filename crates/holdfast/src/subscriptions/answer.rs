@@ -1,12 +1,9 @@
-//! Answers about subscriptions, as any web page may read them (08 §6.3).
+//! Responses of the hosting API (08 §6.3). The front-end adds the CORS headers.
 
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::header::{
-    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-    ACCESS_CONTROL_MAX_AGE, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER,
-};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use front::RouteLabel;
@@ -52,7 +49,7 @@ impl Refusal {
         let mut response = json(self.status, body);
         if let Some(wait) = self.wait {
             // Rounded up: no earlier than it is of use.
-            let seconds = HeaderValue::from(wait.as_secs() + 1);
+            let seconds = HeaderValue::from(wait.as_secs() + u64::from(wait.subsec_nanos() > 0));
             response.headers_mut().insert(RETRY_AFTER, seconds);
         }
         response
@@ -78,27 +75,8 @@ fn with(status: StatusCode, body: String, cache: &'static str) -> Response {
     response
 }
 
-/// What a browser asks before a page may make a call.
-pub(super) fn preflight() -> Response {
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::NO_CONTENT;
-    for (name, value) in [
-        (ACCESS_CONTROL_ALLOW_METHODS, "GET, PUT, POST, DELETE"),
-        (ACCESS_CONTROL_ALLOW_HEADERS, "authorization, content-type"),
-        (ACCESS_CONTROL_MAX_AGE, "600"),
-        (CACHE_CONTROL, "no-store"),
-    ] {
-        let value = HeaderValue::from_static(value);
-        response.headers_mut().insert(name, value);
-    }
-    response
-}
-
-/// Lets every page read it, and has the metrics count it.
-pub(super) fn for_all_pages(mut response: Response, route: &'static str) -> Response {
-    let anybody = HeaderValue::from_static("*");
-    let headers = response.headers_mut();
-    headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, anybody);
+/// Sets the response's `route` label in the HTTP metrics.
+pub(super) fn with_route(mut response: Response, route: &'static str) -> Response {
     response.extensions_mut().insert(RouteLabel(route));
     response
 }

@@ -11,11 +11,11 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::header::{CONNECTION, HOST};
 use axum::http::uri::Authority;
-use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Version};
+use axum::http::{HeaderName, HeaderValue, StatusCode, Version};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 
-use super::answer::{Refusal, for_all_pages};
+use super::answer::{Refusal, with_route};
 
 /// Headers that proxies and tunnels add, besides those with `forwarded` in their name.
 const PROXY_HEADERS: [&str; 8] = [
@@ -35,9 +35,7 @@ pub fn local_only(routes: Router) -> Router {
 }
 
 async fn reject_remote(State(warning): State<Arc<Once>>, request: Request, next: Next) -> Response {
-    // Preflights pass, so that a page can read the error that follows.
-    let cause = remote_evidence(&request).filter(|_| request.method() != Method::OPTIONS);
-    let Some(cause) = cause else {
+    let Some(cause) = remote_evidence(&request) else {
         return next.run(request).await;
     };
     let message = format!(
@@ -49,7 +47,7 @@ async fn reject_remote(State(warning): State<Arc<Once>>, request: Request, next:
     warning.call_once(|| tracing::warn!("rejected a hosting request (logged once): {message}"));
     // Never a signed status: clients drop a host that reports no subscription (06 §4).
     let refusal = Refusal::new(StatusCode::FORBIDDEN, message);
-    for_all_pages(refusal.into_response(), "host")
+    with_route(refusal.into_response(), "host")
 }
 
 /// Why the request appears to come from another machine, if it does.

@@ -26,7 +26,7 @@ use minca_record::signing::SigningKey;
 use store::HostingStore;
 
 use crate::config::HostingConfig;
-use answer::{for_all_pages, json, preflight};
+use answer::{json, with_route};
 use calls::Calls;
 
 pub use local_only::local_only;
@@ -70,11 +70,7 @@ pub fn routes(hosting: Hosting, config: &HostingConfig) -> Router {
 }
 
 async fn describe(State(calls): State<Arc<Calls>>, method: Method) -> Response {
-    let response = match method {
-        Method::OPTIONS => preflight(),
-        method => calls.describe(&method),
-    };
-    for_all_pages(response, "description")
+    with_route(calls.describe(&method), "description")
 }
 
 async fn answer(
@@ -82,12 +78,9 @@ async fn answer(
     Extension(from): Extension<AddressKey>,
     request: Request,
 ) -> Response {
-    let response = match *request.method() {
-        Method::OPTIONS => preflight(),
-        _ => match calls.answer(from, request).await {
-            Ok(status) => json(StatusCode::OK, status),
-            Err(refusal) => refusal.into_response(),
-        },
+    let response = match calls.answer(from, request).await {
+        Ok(status) => json(StatusCode::OK, status),
+        Err(refusal) => refusal.into_response(),
     };
-    for_all_pages(response, "host")
+    with_route(response, "host")
 }

@@ -183,18 +183,18 @@ fn a_log_filter_that_is_none_is_an_error_that_names_the_key() {
 
 #[test]
 fn the_proxys_addresses_are_a_list_wherever_they_come_from() {
-    let addresses: [std::net::IpAddr; 2] =
-        ["10.0.0.1".parse().unwrap(), "fd00::1".parse().unwrap()];
-    let by_flag = load_all(&["--proxy-addresses=10.0.0.1,fd00::1"], &[]).unwrap();
+    let addresses: [front::ProxyRange; 2] =
+        ["10.0.0.1".parse().unwrap(), "fd00::/8".parse().unwrap()];
+    let by_flag = load_all(&["--proxy-addresses=10.0.0.1,fd00::/8"], &[]).unwrap();
     assert_eq!(by_flag.config.proxy.addresses, addresses);
-    let variables = [("HOLDFAST_PROXY_ADDRESSES", "10.0.0.1,fd00::1")];
+    let variables = [("HOLDFAST_PROXY_ADDRESSES", "10.0.0.1,fd00::/8")];
     let by_variable = load_all(&[], &variables).unwrap();
     assert_eq!(by_variable.config.proxy.addresses, addresses);
     assert_eq!(
         by_variable.source("proxy.addresses"),
         Some(Source::Environment)
     );
-    let by_file = load_file("[proxy]\naddresses = [\"10.0.0.1\", \"fd00::1\"]").unwrap();
+    let by_file = load_file("[proxy]\naddresses = [\"10.0.0.1\", \"fd00::/8\"]").unwrap();
     assert_eq!(by_file.config.proxy.addresses, addresses);
     assert_eq!(by_file.config.proxy.header, "x-forwarded-for");
 
