@@ -14,3 +14,4 @@ pub mod poll;
 pub mod postgres_server;
 pub mod s3_server;
 pub mod shapes;
+pub mod tls_proxy;

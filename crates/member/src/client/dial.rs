@@ -37,8 +37,8 @@ pub(super) type Socket = WebSocketStream<Box<dyn Stream>>;
 #[derive(Debug, Error)]
 pub enum DialError {
     /// The connection couldn't be made, or broke.
-    #[error("connecting: {0}")]
-    Io(#[from] io::Error),
+    #[error("connecting: {}", outbound::describe(.0))]
+    Io(io::Error),
     /// The upgrade was refused.
     #[error("the host answered {status} to the upgrade")]
     Refused {
@@ -136,7 +136,7 @@ pub struct Caller<'a> {
     pub read_keys: Vec<&'a SigningKey>,
     /// A fresh nonce.
     pub nonce: Nonce,
-    /// Certificates to trust besides those every browser does.
+    /// Certificates to trust in addition to the system's CAs.
     pub extra_roots: Vec<CertificateDer<'static>>,
 }
 
@@ -181,7 +181,9 @@ pub(super) async fn dial(url: &NodeUrl, caller: &Caller<'_>) -> Result<(Socket, 
 
 async fn upgrade(url: &NodeUrl, caller: &Caller<'_>) -> Result<Socket, DialError> {
     let request = url.dial(caller.space).into_client_request()?;
-    let stream = stream::connect(request.uri(), &caller.extra_roots).await?;
+    let stream = stream::connect(request.uri(), &caller.extra_roots)
+        .await
+        .map_err(DialError::Io)?;
     let config = WebSocketConfig::default()
         .write_buffer_size(AHEAD as usize)
         .max_message_size(Some(MAX_MESSAGE_BYTES))

@@ -5,7 +5,7 @@ mod files;
 mod passing;
 pub mod pushing;
 pub mod redial;
-pub(crate) mod stream;
+mod stream;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -54,7 +54,7 @@ const CLOSE_WAIT: Duration = Duration::from_secs(5);
 /// How to connect.
 #[derive(Default)]
 pub struct Options {
-    /// Certificates to trust besides those every browser does.
+    /// Certificates to trust in addition to the system's CAs.
     pub extra_roots: Vec<CertificateDer<'static>>,
     /// What the handshake is done with instead of a random nonce. For tests.
     pub nonce: Option<Nonce>,

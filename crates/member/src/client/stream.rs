@@ -3,10 +3,10 @@
 use std::io;
 use std::sync::Arc;
 
-use hyper::Uri;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio_tungstenite::tungstenite::http::Uri;
 
 /// Bytes that wait in the socket, and as many before it: what of a file goes ahead of a message that
 /// is sent later (05 §16.6). What is on its way doesn't count.
@@ -18,7 +18,7 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 /// Connects to the host of `uri`, in TLS where its scheme ends in an `s`. `extra_roots` are trusted
-/// besides what every browser trusts.
+/// in addition to the system's CAs.
 pub(crate) async fn connect(
     uri: &Uri,
     extra_roots: &[CertificateDer<'static>],
@@ -39,21 +39,6 @@ pub(crate) async fn connect(
         return Ok(Box::new(tcp));
     }
     let name = ServerName::try_from(bare_host.to_owned()).map_err(|_| no_host())?;
-    let connector = tokio_rustls::TlsConnector::from(tls(extra_roots)?);
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(outbound::tls_config(extra_roots)?));
     Ok(Box::new(connector.connect(name, tcp).await?))
-}
-
-fn tls(extra_roots: &[CertificateDer<'static>]) -> io::Result<Arc<rustls::ClientConfig>> {
-    let mut roots = rustls::RootCertStore::empty();
-    roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-    for root in extra_roots {
-        roots.add(root.clone()).map_err(io::Error::other)?;
-    }
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let config = rustls::ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(io::Error::other)?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    Ok(Arc::new(config))
 }

@@ -8,21 +8,16 @@ use hosting::pass::pass_body;
 use hosting::request::Request;
 use hosting::status::{SignedStatus, Status, StatusRefusal};
 use hosting::subscription::SubscriptionId;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper::{Response, Uri, header};
-use hyper_util::rt::TokioIo;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
 use minca_record::did::Did;
 use minca_record::json::{MESSAGE_DEPTH, Object, read};
 use minca_record::signing::SigningKey;
+use reqwest::{Response, header};
 use rustls::pki_types::CertificateDer;
 use thiserror::Error;
 
-use crate::client::stream;
 use crate::clock::UnixTime;
 
 /// How long a whole call may take, unless it is said otherwise.
@@ -37,12 +32,12 @@ const MAX_WORDS: usize = 1_000;
 /// Why a call got no good answer.
 #[derive(Debug, Error)]
 pub enum CallError {
-    /// The connection couldn't be made.
-    #[error(transparent)]
-    Connect(#[from] std::io::Error),
-    /// The connection broke, or what came is no HTTP.
+    /// The connection could not be established.
+    #[error("cannot connect: {0}")]
+    Connect(String),
+    /// The connection failed, or the response is not HTTP.
     #[error("the connection broke: {0}")]
-    Broken(#[from] hyper::Error),
+    Broken(String),
     /// Nothing came in time.
     #[error("no answer in {} s", .0.as_secs_f32())]
     TimedOut(Duration),
@@ -105,7 +100,7 @@ impl HostClient {
         }
     }
 
-    /// Trusts these certificates besides those every browser does.
+    /// Trusts these certificates in addition to the system's CAs.
     pub fn trust(mut self, roots: Vec<CertificateDer<'static>>) -> HostClient {
         self.extra_roots = roots;
         self
@@ -185,49 +180,34 @@ impl HostClient {
         &self,
         request: &Request<'_>,
         authorization: Option<String>,
-    ) -> Result<Bytes, CallError> {
-        tokio::time::timeout(self.wait, self.send(request, authorization))
-            .await
-            .unwrap_or(Err(CallError::TimedOut(self.wait)))
-    }
-
-    async fn send(
-        &self,
-        request: &Request<'_>,
-        authorization: Option<String>,
-    ) -> Result<Bytes, CallError> {
-        let uri: Uri = self.origin.parse().map_err(|_| CallError::Address)?;
-        let authority = uri.authority().ok_or(CallError::Address)?;
-        let mut head = hyper::Request::builder()
-            .method(request.method)
-            .uri(request.target)
-            .header(header::HOST, authority.as_str());
+    ) -> Result<Vec<u8>, CallError> {
+        let failed = |error: reqwest::Error| match outbound::describe(&error) {
+            _ if error.is_timeout() => CallError::TimedOut(self.wait),
+            _ if error.is_builder() => CallError::Address,
+            cause if error.is_connect() => CallError::Connect(cause),
+            cause => CallError::Broken(cause),
+        };
+        // Connects directly, as the WebSocket to the same host does.
+        let client = outbound::client_builder(&self.extra_roots)
+            .map_err(|error| CallError::Connect(error.to_string()))?
+            .no_proxy()
+            .timeout(self.wait)
+            .build()
+            .map_err(failed)?;
+        let method = request.method.parse().map_err(|_| CallError::Address)?;
+        let url = reqwest::Url::parse(&self.origin).and_then(|url| url.join(request.target));
+        let mut builder = client.request(method, url.map_err(|_| CallError::Address)?);
         if let Some(authorization) = authorization {
-            head = head.header(header::AUTHORIZATION, authorization);
+            builder = builder.header(header::AUTHORIZATION, authorization);
         }
         if !request.body.is_empty() {
-            head = head.header(header::CONTENT_TYPE, "application/json");
+            builder = builder
+                .header(header::CONTENT_TYPE, "application/json")
+                .body(request.body.to_vec());
         }
-        let body = Full::new(Bytes::copy_from_slice(request.body));
-        let sent = head.body(body).map_err(|_| CallError::Address)?;
-        let stream = stream::connect(&uri, &self.extra_roots).await?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        let answer = async {
-            let answer = sender.send_request(sent).await?;
-            let (head, body) = answer.into_parts();
-            let body = Limited::new(body, MAX_ANSWER).collect().await;
-            let body = body.map_err(|error| match error.downcast::<hyper::Error>() {
-                Ok(error) => CallError::Broken(*error),
-                Err(_) => CallError::TooLong,
-            })?;
-            read_answer(Response::from_parts(head, body.to_bytes()))
-        };
-        tokio::pin!(answer);
-        tokio::select! {
-            answer = &mut answer => answer,
-            // Once the connection is over, all that will come has come.
-            _ = connection => answer.await,
-        }
+        let mut response = builder.send().await.map_err(failed)?;
+        let body = outbound::read_body(&mut response, MAX_ANSWER).await;
+        read_answer(&response, body.map_err(failed)?.ok_or(CallError::TooLong)?)
     }
 }
 
@@ -278,12 +258,12 @@ fn said_about(answer: &[u8], host: &Did, id: &SubscriptionId) -> Result<Said, Ca
     Ok(Said { receipt, status })
 }
 
-fn read_answer(answer: Response<Bytes>) -> Result<Bytes, CallError> {
+fn read_answer(answer: &Response, body: Vec<u8>) -> Result<Vec<u8>, CallError> {
     if answer.status().is_success() {
-        return Ok(answer.into_body());
+        return Ok(body);
     }
     let retry_after = answer.headers().get(header::RETRY_AFTER);
-    let error = read(answer.body(), MESSAGE_DEPTH).ok();
+    let error = read(&body, MESSAGE_DEPTH).ok();
     let words = error
         .as_ref()
         .and_then(|error| error.as_object()?.get("error")?.as_str());

@@ -83,3 +83,14 @@ async fn what_the_host_didnt_sign_is_no_status() {
         assert!(is_expected, "{refused}");
     }
 }
+
+#[tokio::test]
+async fn redirects_are_not_followed() {
+    let target = answering(ok("{}")).await;
+    let redirect = format!("HTTP/1.1 307 Moved\r\nLocation: {target}\r\n\r\n");
+    let error = describe(Some(redirect)).await;
+    assert!(
+        matches!(error, CallError::Refused { status: 307, .. }),
+        "{error}"
+    );
+}

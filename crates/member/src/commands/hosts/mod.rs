@@ -140,6 +140,7 @@ fn advice(error: &CallError, folder: &MemberFolder, host: Option<&UsedHost>) -> 
         None => "in a while".to_owned(),
     };
     let advice = match status {
+        300..=399 => "Redirects are not followed: use the host's final address.".to_owned(),
         401 => "A host takes what was signed within 5 minutes of its time: is this device's clock right?".to_owned(),
         402 => {
             let subscription = host.map(|host| host.key().did().to_string());
