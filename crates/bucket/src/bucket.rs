@@ -209,15 +209,11 @@ impl Bucket {
         &self,
         space: &ContentId,
     ) -> Result<BTreeMap<WriterId, u64>, BucketError> {
-        let mut own = BTreeMap::new();
-        let mut marks = self.list(&keys::writer_records(space));
-        while let Some(mark) = marks.try_next().await? {
+        let marks = self.list_parsed(&keys::writer_records(space), |key, mark| {
             let at = u64::try_from(mark.last_modified.timestamp()).unwrap_or_default();
-            if let Some(writer) = mark.location.filename().and_then(keys::writer_of_record) {
-                own.insert(writer, at);
-            }
-        }
-        Ok(own)
+            Some((keys::writer_of_record(key)?, at))
+        });
+        marks.try_collect().await
     }
 
     /// Takes the marks of store writers away that have nothing left in the bucket.
@@ -272,9 +268,7 @@ impl Bucket {
 
     /// The spaces of which there is such a note.
     pub async fn purges(&self) -> Result<Vec<ContentId>, BucketError> {
-        let notes: Vec<ObjectMeta> = self.list(keys::PURGE).try_collect().await?;
-        let names = notes.iter().filter_map(|note| note.location.filename());
-        Ok(names.filter_map(keys::space_of_document).collect())
+        self.documented_spaces(keys::PURGE).try_collect().await
     }
 
     /// Takes that note away.
@@ -298,33 +292,34 @@ impl Bucket {
     /// writers; in seconds since 1970, as far as the bucket tells.
     pub async fn last_written(&self) -> Result<HashMap<ContentId, u64>, BucketError> {
         let mut last: HashMap<ContentId, u64> = HashMap::new();
-        let prefix = self.path(keys::WRITERS);
-        let mut marks = self.list(keys::WRITERS);
-        while let Some(mark) = marks.try_next().await? {
-            let space = mark.location.prefix_match(&prefix);
-            let space = space.and_then(|mut parts| ContentId::parse(parts.next()?.as_ref()).ok());
-            let at = u64::try_from(mark.last_modified.timestamp()).unwrap_or_default();
-            if let Some(space) = space {
-                let last = last.entry(space).or_default();
-                *last = at.max(*last);
-            }
+        let mut marks = self.writer_records();
+        while let Some((space, at)) = marks.try_next().await? {
+            let last = last.entry(space).or_default();
+            *last = at.max(*last);
         }
         Ok(last)
     }
 
-    /// Whether there is nothing in the bucket but what a probe may have left.
+    /// The space and modification time (Unix seconds) of every writer record.
+    fn writer_records(&self) -> BoxStream<'static, Result<(ContentId, u64), BucketError>> {
+        self.list_parsed(keys::WRITERS, |key, object| {
+            let (space, name) = key.split_once('/')?;
+            keys::writer_of_record(name)?;
+            let at = u64::try_from(object.last_modified.timestamp()).unwrap_or_default();
+            Some((ContentId::parse(space).ok()?, at))
+        })
+    }
+
+    /// Whether no host has stored data here. Foreign objects do not count. Segments and files need
+    /// no listing, because a host writes a writer record first.
+    ///
+    /// # Errors
+    /// The bucket cannot be listed.
     pub async fn is_empty(&self) -> Result<bool, BucketError> {
-        let probes = self.path(keys::PROBE);
-        let mut objects = self.store.list(Some(&self.prefix));
-        while let Some(object) = objects.next().await {
-            let object = object.map_err(|error| BucketError::of(error, &self.prefix))?;
-            if !object.location.prefix_matches(&probes)
-                && object.location != self.path(crate::OWNER_KEY)
-            {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        Ok(self.carried_spaces().try_next().await?.is_none()
+            && self.writer_records().try_next().await?.is_none()
+            && !self.has_subscriptions().await?
+            && self.purges().await?.is_empty())
     }
 
     pub(crate) fn store(&self) -> &dyn Objects {
@@ -343,7 +338,13 @@ impl Bucket {
         let path = self.path(key);
         let payload = PutPayload::from_bytes(bytes.into());
         let put = self.store.put(&path, payload).await;
-        put.map(drop).map_err(|error| BucketError::of(error, &path))
+        put.map(drop).map_err(|error| match error {
+            // For a write, this refers to the bucket itself.
+            object_store::Error::NotFound { .. } => {
+                BucketError::Unavailable(crate::error::describe(&error, &path))
+            }
+            error => BucketError::of(error, &path),
+        })
     }
 
     /// Saves a copy of an unreadable document that is about to be replaced.
@@ -408,6 +409,29 @@ impl Bucket {
             }
         }
         Ok(())
+    }
+
+    /// Lists the objects below `folder` that `parse` recognizes by their key relative to `folder`.
+    /// Other programs leave objects in buckets, so `parse` must match the whole key.
+    pub(crate) fn list_parsed<T: Send + 'static>(
+        &self,
+        folder: &str,
+        parse: fn(&str, &ObjectMeta) -> Option<T>,
+    ) -> BoxStream<'static, Result<T, BucketError>> {
+        let prefix = format!("{}/", self.path(folder));
+        let parsed = self.list(folder).try_filter_map(move |object| {
+            let key = object.location.as_ref().strip_prefix(&prefix);
+            futures::future::ok(key.and_then(|key| parse(key, &object)))
+        });
+        parsed.boxed()
+    }
+
+    /// The spaces that have a document directly in `folder`.
+    pub(crate) fn documented_spaces(
+        &self,
+        folder: &str,
+    ) -> BoxStream<'static, Result<ContentId, BucketError>> {
+        self.list_parsed(folder, |key, _| keys::space_of_document(key))
     }
 
     pub(crate) fn list(&self, key: &str) -> BoxStream<'static, Result<ObjectMeta, BucketError>> {

@@ -214,16 +214,7 @@ impl Bucket {
     /// The ids of all spaces the bucket says are held, in no order, by the names of their
     /// documents alone.
     pub fn carried_spaces(&self) -> BoxStream<'_, Result<ContentId, BucketError>> {
-        let listed = self.list(keys::CARRIED);
-        let spaces = listed.filter_map(async |object| match object {
-            Ok(object) => object
-                .location
-                .filename()
-                .and_then(keys::space_of_document)
-                .map(Ok),
-            Err(error) => Some(Err(error)),
-        });
-        spaces.boxed()
+        self.documented_spaces(keys::CARRIED)
     }
 
     /// All spaces the bucket says are held, in no order. A document that can't be

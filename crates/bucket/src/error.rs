@@ -40,10 +40,10 @@ impl BucketError {
         match error {
             Error::NotFound { .. } if !is_of_the_bucket(&error) => Self::NotFound,
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
-                Self::Denied(without_ids(&error, key))
+                Self::Denied(describe(&error, key))
             }
             Error::Generic { .. } if told(&error).contains(NO_KEY) => Self::NotFound,
-            _ => Self::Unavailable(without_ids(&error, key)),
+            _ => Self::Unavailable(describe(&error, key)),
         }
     }
 
@@ -67,13 +67,22 @@ const NO_UPLOAD: [&str; 3] = ["NoSuchUpload", "InvalidPart", "InvalidBlockList"]
 const NO_KEY: &str = "NoSuchKey";
 
 /// What S3 and Google, and Azure, call a bucket that isn't there.
-const NO_BUCKET: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
+pub(crate) const NO_BUCKET: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
 
 /// Whether not the object is missing but all of them: no reason to take one for deleted, or
 /// never written.
 fn is_of_the_bucket(error: &object_store::Error) -> bool {
     let text = told(error);
     NO_BUCKET.iter().any(|code| text.contains(code))
+}
+
+/// The cause and remedy, followed by the provider's message without identifiers.
+pub(crate) fn describe(error: &object_store::Error, key: &Path) -> String {
+    let details = without_ids(error, key);
+    match crate::diagnosis::diagnose(error) {
+        Some(diagnosis) => format!("{diagnosis} ({details})"),
+        None => details,
+    }
 }
 
 /// Parts shorter than this name no space, writer or segment.

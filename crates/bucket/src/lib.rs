@@ -15,6 +15,7 @@ mod checkpoint;
 mod compact;
 mod delete;
 mod deletion_log;
+mod diagnosis;
 mod error;
 mod files;
 mod flush;

@@ -6,7 +6,7 @@ use object_store::path::Path;
 use object_store::{ObjectStoreExt, PutPayload};
 
 use crate::bucket::Bucket;
-use crate::error::told;
+use crate::error::describe;
 use crate::keys;
 use crate::multipart::put_parts;
 
@@ -46,7 +46,7 @@ impl std::fmt::Display for ProbeStep {
 pub struct ProbeError {
     /// The first thing that failed.
     pub step: ProbeStep,
-    /// The vendor's own words, or what came where something else was expected.
+    /// The cause, with a remedy if one is known.
     pub reason: String,
 }
 
@@ -141,7 +141,7 @@ impl Bucket {
 }
 
 fn refused(step: ProbeStep, error: object_store::Error) -> ProbeError {
-    failed(step, told(&error))
+    failed(step, describe(&error, &Path::default()))
 }
 
 fn failed(step: ProbeStep, reason: impl ToString) -> ProbeError {

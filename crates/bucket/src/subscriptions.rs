@@ -184,22 +184,31 @@ impl Bucket {
     /// Every subscription's highest entry; `None` if it has only a head, as in a reference host's bucket.
     async fn latest_entries(&self) -> Result<BTreeMap<SubscriptionId, Option<Entry>>, BucketError> {
         let mut latest = BTreeMap::new();
-        let mut heads = self.list(SUBSCRIPTIONS);
-        while let Some(head) = heads.try_next().await? {
-            let name = head.location.filename();
-            let id = name.and_then(|name| parse_id(name.strip_suffix(".json")?));
-            latest.extend(id.map(|id| (id, None)));
-        }
-        let mut objects = self.list(REVISIONS);
-        while let Some(object) = objects.try_next().await? {
-            let mut parts = object.location.as_ref().rsplit('/');
-            let entry = parts.next().and_then(Entry::parse);
-            if let Some(id) = parts.next().and_then(parse_id) {
-                let highest = latest.entry(id).or_default();
-                *highest = entry.max(*highest);
-            }
+        let mut objects = self.subscription_objects();
+        while let Some((id, entry)) = objects.try_next().await? {
+            let highest = latest.entry(id).or_default();
+            *highest = entry.max(*highest);
         }
         Ok(latest)
+    }
+
+    /// Whether any subscription has been backed up.
+    pub(crate) async fn has_subscriptions(&self) -> Result<bool, BucketError> {
+        Ok(self.subscription_objects().try_next().await?.is_some())
+    }
+
+    /// All heads, which have no entry, followed by all revisions.
+    fn subscription_objects(
+        &self,
+    ) -> BoxStream<'static, Result<(SubscriptionId, Option<Entry>), BucketError>> {
+        let heads = self.list_parsed(SUBSCRIPTIONS, |key, _| {
+            Some((parse_id(key.strip_suffix(".json")?)?, None))
+        });
+        let revisions = self.list_parsed(REVISIONS, |key, _| {
+            let (id, name) = key.split_once('/')?;
+            Some((parse_id(id)?, Some(Entry::parse(name)?)))
+        });
+        heads.chain(revisions).boxed()
     }
 }
 
@@ -249,9 +258,10 @@ impl History<'_> {
 
     /// In ascending order.
     async fn entries(&self) -> Result<Vec<Entry>, BucketError> {
-        let objects: Vec<_> = self.bucket.list(&self.folder()).try_collect().await?;
-        let names = objects.iter().filter_map(|it| it.location.filename());
-        let mut entries: Vec<Entry> = names.filter_map(Entry::parse).collect();
+        let listed = self
+            .bucket
+            .list_parsed(&self.folder(), |key, _| Entry::parse(key));
+        let mut entries: Vec<Entry> = listed.try_collect().await?;
         entries.sort_unstable();
         Ok(entries)
     }

@@ -32,6 +32,14 @@ struct Child {
     is_directory: bool,
 }
 
+impl Child {
+    /// Below a listed prefix, the host names directories by long ids. An unreadable one must fail
+    /// the listing or its objects would appear lost, but `.snapshot` or `backup` can be skipped.
+    fn is_foreign(&self) -> bool {
+        self.name.starts_with(b".") || self.name.len() < 2 * size_of::<crate::keys::WriterId>()
+    }
+}
+
 impl Walk {
     pub(super) fn new(folder: &Folder, prefix: &Path, names: &[String]) -> io::Result<Self> {
         let levels = match open(&folder.root, names)? {
@@ -57,8 +65,13 @@ impl Walk {
                 if child.key.parts_count() >= MAX_PARTS {
                     continue;
                 }
-                if let Some(directory) = level.directory.child(&child.name)? {
-                    self.levels.push(Level::new(directory, &child.key)?);
+                match level.directory.child(&child.name) {
+                    Ok(Some(directory)) => self.levels.push(Level::new(directory, &child.key)?),
+                    Ok(None) => {}
+                    Err(error)
+                        if error.kind() == io::ErrorKind::PermissionDenied
+                            && child.is_foreign() => {}
+                    Err(error) => return Err(error),
                 }
             } else if let Some(stat) = level.directory.file_stat(&child.name)? {
                 page.push(object_meta(child.key, &stat));

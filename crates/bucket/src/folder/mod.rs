@@ -51,7 +51,7 @@ pub enum OpenFolderError {
     #[error("expected a writer name of 1 to 64 characters of a-z, 0-9 and -")]
     WriterName,
     /// The folder, or what this writer left unfinished in it, could not be reached.
-    #[error("the folder could not be opened for writing: {0}")]
+    #[error("cannot open the folder: {cause}: {0}", cause = crate::diagnosis::diagnose_folder(.0))]
     Io(#[from] io::Error),
 }
 

@@ -158,6 +158,12 @@ impl FolderStore {
 fn remove_older(uploads: &Directory, oldest: u64) -> io::Result<usize> {
     let mut removed = 0;
     for entry in uploads.entries()? {
+        let id = str::from_utf8(&entry.name)
+            .ok()
+            .and_then(|name| name.strip_suffix(UNFINISHED));
+        if id.is_none_or(|id| file_name(id).is_err()) {
+            continue;
+        }
         let Some(stat) = uploads.file_stat(&entry.name)? else {
             continue;
         };

@@ -1,12 +1,13 @@
 //! Buckets at a vendor: S3 and what speaks its protocol, Google's and Azure's.
 
 mod address;
+mod listing;
 mod open;
 mod requests;
-
-use std::fmt;
+mod secret;
 
 pub use address::{AddressError, BucketAddress, Endpoint, EndpointError, Vendor};
+pub use secret::Secret;
 
 use crate::bucket::Bucket;
 use crate::error::BucketError;
@@ -21,7 +22,7 @@ pub struct RemoteBucket {
     /// The server, if not the vendor's own.
     pub endpoint: Option<Endpoint>,
     /// Certificates of authorities trusted beside the system's, in PEM.
-    pub certificates: Option<Vec<u8>>,
+    pub certificates: Option<Secret>,
     /// Whether the server may be asked in the clear.
     pub allow_http: bool,
     /// Who keeps it, and what only that vendor asks for.
@@ -39,13 +40,13 @@ pub enum Access {
         /// Where the bucket's name goes.
         addressing: Addressing,
         /// Access key id and secret access key.
-        key: Option<(String, Secret)>,
+        key: Option<(Secret, Secret)>,
     },
     /// Google's: a service account's key, as the JSON that Google hands out.
     Google { service_account: Option<Secret> },
     /// Azure's: the storage account's name, and one of its access keys.
     Azure {
-        account: Option<String>,
+        account: Option<Secret>,
         key: Option<Secret>,
     },
 }
@@ -59,22 +60,6 @@ pub enum Addressing {
     VirtualHosted,
 }
 
-/// What lets a host into its bucket. Nothing shows it.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
-
-impl From<String> for Secret {
-    fn from(secret: String) -> Self {
-        Self(secret)
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("Secret(not shown)")
-    }
-}
-
 /// Why a bucket can't be asked at all. No message holds a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -84,6 +69,9 @@ pub enum OpenError {
     /// The service account's key is none.
     #[error("expected a service account's key to be the JSON file that Google made of it")]
     ServiceAccount,
+    /// The S3 access key id cannot be sent in a header.
+    #[error("expected the access key id to be one word of printable ASCII")]
+    KeyId,
     /// The access key is none.
     #[error("expected an access key of Azure to be in base64")]
     AccessKey,

@@ -1,10 +1,17 @@
-//! How long a vendor's server is waited for, and how often it is asked again.
+//! The HTTP client for remote buckets: timeouts, retries and TLS trust.
 
 use std::time::Duration;
 
-use object_store::{BackoffConfig, Certificate, ClientOptions, RetryConfig};
+use async_trait::async_trait;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService,
+};
+use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, RetryConfig};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 
-use super::OpenError;
+use super::secret::Reloader;
+use super::{OpenError, Secret, listing};
 
 /// For a connection.
 const CONNECT: Duration = Duration::from_secs(5);
@@ -33,25 +40,79 @@ pub(super) fn retries() -> RetryConfig {
     }
 }
 
-/// `certificates` are those of authorities trusted beside the system's, in PEM.
-pub(super) fn client(
-    certificates: Option<&[u8]>,
-    allow_http: bool,
-) -> Result<ClientOptions, OpenError> {
-    let mut options = ClientOptions::new()
+pub(super) fn options(allow_http: bool) -> ClientOptions {
+    ClientOptions::new()
         .with_connect_timeout(CONNECT)
-        .with_timeout_disabled()
-        .with_read_timeout(NEXT_BYTES)
-        .with_allow_http(allow_http);
-    let Some(pem) = certificates else {
-        return Ok(options);
-    };
-    let found = Certificate::from_pem_bundle(pem).map_err(|_| OpenError::Certificates)?;
-    if found.is_empty() {
-        return Err(OpenError::Certificates);
+        .with_allow_http(allow_http)
+}
+
+/// Gives `object_store` HTTP clients that follow the [`outbound`] policy and filter listings.
+#[derive(Debug)]
+pub(super) struct Connector {
+    certificates: Option<Secret>,
+}
+
+impl Connector {
+    /// `certificates` are additional CAs in PEM.
+    pub(super) fn new(certificates: Option<Secret>) -> Result<Self, OpenError> {
+        if let Some(pem) = &certificates {
+            parse_certificates(pem.initial())?;
+        }
+        Ok(Self { certificates })
     }
-    for certificate in found {
-        options = options.with_root_certificate(certificate);
+}
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        // `object_store` overrides these two options for instance metadata services.
+        let allow_http = options
+            .get_config_value(&ClientConfigKey::AllowHttp)
+            .is_some_and(|value| value == "true");
+        let connect_timeout = options
+            .get_config_value(&ClientConfigKey::ConnectTimeout)
+            .and_then(|value| value.strip_suffix('s')?.parse().ok())
+            .map_or(CONNECT, Duration::from_secs);
+        let client = Reloader::new(&self.certificates, move |pems| {
+            let roots = pems
+                .first()
+                .map(|pem| parse_certificates(pem))
+                .transpose()?;
+            outbound::client_builder(&roots.unwrap_or_default())
+                .map_err(|_| OpenError::Certificates)?
+                .https_only(!allow_http)
+                .connect_timeout(connect_timeout)
+                .read_timeout(NEXT_BYTES)
+                .build()
+                .map(HttpClient::new)
+                .map_err(|error| OpenError::Refused(outbound::describe(&error)))
+        });
+        client
+            .map(HttpClient::new)
+            .map_err(|error| object_store::Error::Generic {
+                store: "HTTP client",
+                source: error.into(),
+            })
     }
-    Ok(options)
+}
+
+#[async_trait]
+impl HttpService for Reloader<HttpClient> {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let format = request.uri().query().and_then(listing::Format::of_query);
+        let response = self.get().await.execute(request).await?;
+        let Some(format) = format else {
+            return Ok(response);
+        };
+        let (parts, body) = response.into_parts();
+        let page = format.filter(&String::from_utf8_lossy(&body.bytes().await?));
+        Ok(HttpResponse::from_parts(parts, page.into()))
+    }
+}
+
+fn parse_certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, OpenError> {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+    found
+        .ok()
+        .filter(|found| !found.is_empty())
+        .ok_or(OpenError::Certificates)
 }

@@ -329,7 +329,7 @@ async fn a_bucket_is_empty_until_something_is_kept_in_it() {
             .await
             .unwrap();
         assert!(!bucket.is_empty().await.unwrap());
-        assert!(!Bucket::new(store, "").unwrap().is_empty().await.unwrap());
+        assert!(Bucket::new(store, "").unwrap().is_empty().await.unwrap());
     }
 }
 

@@ -13,6 +13,7 @@ mod files;
 mod flush;
 mod folder_as_object_store;
 mod folder_safety;
+mod foreign_objects;
 mod remote;
 mod requests;
 mod subscriptions;

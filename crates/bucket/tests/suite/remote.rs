@@ -1,21 +1,17 @@
 //! A bucket at a vendor: what it says when it refuses, how it is asked again, and whom it
 //! is believed to be.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
 use testkit::garage_server;
 
-use crate::support::{remote, remote_at_garage};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use bucket::remote::{Access, OpenError};
+use crate::support::{at, remote, remote_at_garage};
+use bucket::remote::{Access, OpenError, Secret};
 use bucket::{BucketError, Check, ProbeStep, RemoteBucket};
 use minca_record::content_id::ContentId;
 use minca_record::segment::SegmentName;
 use testkit::s3_server::{OWNER, READER, S3Server};
-use tokio::net::{TcpListener, TcpStream};
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::{ServerConfig, crypto, pki_types};
+use testkit::tls_proxy::tls_proxy;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
 
 const WRITER: [u8; 16] = [0xab; 16];
 const WRITER_TEXT: &str = "abababababababababababababababab";
@@ -117,68 +113,115 @@ async fn a_server_that_asks_for_fewer_requests_is_asked_again_later() {
     );
 }
 
-#[tokio::test]
-async fn a_server_that_is_not_there_is_told_with_the_reason() {
-    let server = S3Server::start().await;
-    let nobody = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = nobody.local_addr().unwrap();
-    drop(nobody);
-    let mut gone = remote(&server, OWNER);
-    gone.endpoint = Some(format!("http://{address}").parse().unwrap());
-    let error = refusal(&gone).await;
-    assert!(
-        error
-            .to_string()
-            .to_lowercase()
-            .contains("connection refused"),
-        "{error}"
-    );
-}
-
-/// Ends TLS and passes everything on. Gives its port and its certificate, in PEM, which is
-/// for `localhost`.
-async fn tls_before(to: SocketAddr) -> (u16, String) {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let key = pki_types::PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
-    let provider = Arc::new(crypto::aws_lc_rs::default_provider());
-    let config = ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], key)
-        .unwrap();
-    let acceptor = TlsAcceptor::from(Arc::new(config));
+/// The endpoint of a server that gives every request the same response.
+async fn responding(response: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            let acceptor = acceptor.clone();
-            tokio::spawn(async move {
-                let mut outside = acceptor.accept(stream).await?;
-                let mut inside = TcpStream::connect(to).await?;
-                tokio::io::copy_bidirectional(&mut outside, &mut inside).await
-            });
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let _ = stream.read_u8().await;
+            let _ = stream.write_all(response.as_bytes()).await;
+            let _ = stream.shutdown().await;
+            let _ = stream.read_to_end(&mut Vec::new()).await;
         }
     });
-    let certificate = STANDARD.encode(made.cert.der());
-    let pem = format!("-----BEGIN CERTIFICATE-----\n{certificate}\n-----END CERTIFICATE-----\n");
-    (port, pem)
+    endpoint
+}
+
+#[tokio::test]
+async fn each_failure_has_its_own_diagnosis() {
+    use garage_server::{BUCKET, OWNER as KEY, REGION};
+    let server = S3Server::start().await;
+    let garage = garage_server::garage().endpoint();
+    let (port, certificate) = tls_proxy(server.address()).await;
+    let endpoint = |url: &str| at(url, BUCKET, None, OWNER);
+    let mut wrong_name = endpoint(&format!("https://127.0.0.1:{port}"));
+    wrong_name.certificates = Some(certificate.pem().into());
+    let skewed = responding("HTTP/1.1 403 \r\n\r\n<Error><Code>RequestTimeTooSkewed</Code>").await;
+    let moved = responding("HTTP/1.1 307 \r\nLocation: http://127.0.0.1:1\r\n\r\n").await;
+    // The resolver rejects an overlong label without using the network.
+    let unresolvable = format!("http://{}.invalid", "x".repeat(64));
+    let cases = [
+        (endpoint(&unresolvable), "does not resolve"),
+        (endpoint("http://127.0.0.1:1"), "connection was refused"),
+        (
+            endpoint(&format!("https://localhost:{port}")),
+            "not trusted",
+        ),
+        (endpoint(&moved.replace("http", "https")), "TLS handshake"),
+        (wrong_name, "another host name"),
+        (endpoint(&skewed), "clock differs"),
+        (endpoint(&moved), "redirects requests"),
+        (remote(&server, READER), "lack a permission"),
+        (remote(&server, (OWNER.0, "wrong")), "secret key is wrong"),
+        (remote_at_garage((KEY.0, "wrong")), "secret key is wrong"),
+        (remote_at_garage(("wrong", KEY.1)), "key id is unknown"),
+        (at(&garage, "wrong", Some(REGION), KEY), "create it"),
+        (at(&garage, BUCKET, Some("wrong"), KEY), "region is wrong"),
+    ];
+    let checks = cases.iter().map(async |(remote, expected)| {
+        let error = refusal(remote).await.to_string();
+        assert!(error.contains(expected), "{expected}: {error}");
+    });
+    futures::future::join_all(checks).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_server_times_out() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", silent.local_addr().unwrap());
+    let error = refusal(&at(&endpoint, "backup", None, OWNER)).await;
+    assert!(error.to_string().contains("request timed out"), "{error}");
+}
+
+#[tokio::test]
+async fn rotated_key_and_ca_files_are_reloaded() {
+    let server = S3Server::start().await;
+    let (_, old_ca) = tls_proxy(server.address()).await;
+    let (port, new_ca) = tls_proxy(server.address()).await;
+    let folder = tempfile::tempdir().unwrap();
+    let files = ["id", "secret", "ca"].map(|name| folder.path().join(name));
+    let write = |values: [&str; 3]| {
+        for (file, value) in files.iter().zip(values) {
+            std::fs::write(file, format!("{value}\n")).unwrap();
+        }
+    };
+    write([READER.0, READER.1, &old_ca.pem()]);
+    let [id, secret, ca] = files
+        .each_ref()
+        .map(|file| Secret::from_file(file).unwrap());
+    let mut remote = at(&format!("https://localhost:{port}"), "backup", None, READER);
+    remote.certificates = Some(ca);
+    if let Access::S3 { key, .. } = &mut remote.access {
+        *key = Some((id, secret));
+    }
+    let bucket = remote.open().unwrap();
+
+    write([READER.0, READER.1, &new_ca.pem()]);
+    let error = bucket.probe().await.unwrap_err();
+    assert!(error.reason.contains("lack a permission"), "{error}");
+    write([OWNER.0, OWNER.1, &new_ca.pem()]);
+    bucket.probe().await.unwrap();
+    for unusable in ["", "two\nlines"] {
+        write([unusable; 3]);
+        bucket.probe().await.unwrap();
+    }
 }
 
 #[tokio::test]
 async fn a_server_is_trusted_by_a_certificate_of_ones_own_and_not_without() {
     let server = S3Server::start().await;
-    let (port, certificate) = tls_before(server.address()).await;
+    let (port, certificate) = tls_proxy(server.address()).await;
     let mut by_tls = remote(&server, OWNER);
     by_tls.allow_http = false;
     by_tls.endpoint = Some(format!("https://localhost:{port}").parse().unwrap());
     let error = refusal(&by_tls).await;
     assert!(error.to_string().contains("certificate"), "{error}");
 
-    by_tls.certificates = Some(certificate.into_bytes());
+    by_tls.certificates = Some(certificate.pem().into());
     by_tls.open().unwrap().probe().await.unwrap();
 
-    by_tls.certificates = Some(b"no certificate".to_vec());
+    by_tls.certificates = Some("no certificate".to_owned().into());
     assert!(matches!(by_tls.open(), Err(OpenError::Certificates)));
 }
 
@@ -216,7 +259,8 @@ async fn a_server_that_speaks_s3_passes_every_check_and_is_left_as_it_was() {
 async fn garage_passes_every_check_and_is_left_as_it_was() {
     let garage = remote_at_garage(garage_server::OWNER);
     passes_every_check(garage.clone()).await;
-    assert!(garage.open().unwrap().is_empty().await.unwrap());
+    let left = garage.open_store().unwrap().list(Some(&"hosts".into()));
+    assert_eq!(futures::StreamExt::count(left).await, 0);
 }
 
 #[tokio::test]
@@ -268,7 +312,7 @@ fn a_secret_that_is_none_is_refused_without_being_quoted() {
         service_account: secret(),
     };
     let azure = Access::Azure {
-        account: Some("account".to_owned()),
+        account: Some("account".to_owned().into()),
         key: secret(),
     };
     for access in [google, azure] {

@@ -1,6 +1,6 @@
 //! Where spaces are backed up, and when: the table `[bucket]`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bucket::RemoteBucket;
 use bucket::remote::{
@@ -88,6 +88,17 @@ pub struct BucketConfig {
         hide_default_value = true
     )]
     pub(crate) key_id: String,
+
+    /// File that holds the access key id, instead of `bucket.key-id`, so that S3 keys can be
+    /// rotated without a restart [default: none]
+    #[arg(
+        id = "bucket.key-id-file",
+        long = "bucket-key-id-file",
+        value_name = "FILE",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub(crate) key_id_file: String,
 
     /// Secret access key of S3, access key of Azure, or a service account's key of Google,
     /// as JSON. Taken from the environment only [default: the credentials that the vendor's
@@ -221,13 +232,11 @@ impl Config {
             return Err(BucketConfigError::Http);
         }
         let access = bucket.access(address.vendor)?;
-        let ca_file = text(&bucket.ca_file);
-        let certificates = ca_file.map(|file| read("bucket.ca-file", Path::new(&file)));
         Ok(Some(RemoteBucket {
             name: address.name,
             prefix: address.prefix,
             endpoint,
-            certificates: certificates.transpose()?.map(String::into_bytes),
+            certificates: read("bucket.ca-file", &bucket.ca_file)?,
             allow_http: bucket.allow_http,
             access,
         }))
@@ -242,6 +251,7 @@ impl BucketConfig {
             ("bucket.region", !self.region.is_empty()),
             ("bucket.ca-file", !self.ca_file.is_empty()),
             ("bucket.key-id", !self.key_id.is_empty()),
+            ("bucket.key-id-file", !self.key_id_file.is_empty()),
             ("bucket.secret", !self.secret.is_empty()),
             ("bucket.secret-file", !self.secret_file.is_empty()),
         ];
@@ -251,8 +261,15 @@ impl BucketConfig {
     }
 
     fn access(&self, vendor: Vendor) -> Result<Access, BucketConfigError> {
-        let (key_id, region) = (text(&self.key_id), text(&self.region));
-        let secret = self.secret()?;
+        let region = text(&self.region);
+        let key_id = inline_or_file(
+            ("bucket.key-id", &self.key_id),
+            ("bucket.key-id-file", &self.key_id_file),
+        )?;
+        let secret = inline_or_file(
+            ("bucket.secret", self.secret.reveal()),
+            ("bucket.secret-file", &self.secret_file),
+        )?;
         if vendor != Vendor::S3 && region.is_some() {
             let whose = if vendor == Vendor::Google {
                 "Google"
@@ -291,21 +308,17 @@ impl BucketConfig {
             }),
         }
     }
+}
 
-    fn secret(&self) -> Result<Option<Secret>, BucketConfigError> {
-        let file = text(&self.secret_file);
-        let secret = match (self.secret.is_empty(), file) {
-            (true, None) => return Ok(None),
-            (false, Some(_)) => {
-                return Err(BucketConfigError::Both(
-                    "bucket.secret",
-                    "bucket.secret-file",
-                ));
-            }
-            (false, None) => self.secret.reveal().to_owned(),
-            (true, Some(file)) => read("bucket.secret-file", Path::new(&file))?,
-        };
-        Ok(Some(Secret::from(secret.trim().to_owned())))
+/// A secret given directly or as a file. Each argument is a setting's name and value.
+fn inline_or_file(
+    (setting, value): (&'static str, &str),
+    (file_setting, file): (&'static str, &str),
+) -> Result<Option<Secret>, BucketConfigError> {
+    match (value, file) {
+        ("", file) => read(file_setting, file),
+        (value, "") => Ok(Some(value.trim().to_owned().into())),
+        _ => Err(BucketConfigError::Both(setting, file_setting)),
     }
 }
 
@@ -314,10 +327,11 @@ fn text(setting: &str) -> Option<String> {
     (!setting.is_empty()).then(|| setting.to_owned())
 }
 
-fn read(setting: &'static str, path: &Path) -> Result<String, BucketConfigError> {
-    std::fs::read_to_string(path).map_err(|source| BucketConfigError::File {
+fn read(setting: &'static str, path: &str) -> Result<Option<Secret>, BucketConfigError> {
+    let secret = text(path).map(Secret::from_file).transpose();
+    secret.map_err(|source| BucketConfigError::File {
         setting,
-        path: path.to_owned(),
+        path: path.into(),
         source,
     })
 }

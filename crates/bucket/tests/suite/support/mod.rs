@@ -59,7 +59,7 @@ pub(crate) fn at(
         access: Access::S3 {
             region: region.map(str::to_owned),
             addressing: Addressing::Path,
-            key: Some((key_id.to_owned(), Secret::from(secret.to_owned()))),
+            key: Some((key_id.to_owned().into(), Secret::from(secret.to_owned()))),
         },
     }
 }

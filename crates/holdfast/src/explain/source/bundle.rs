@@ -98,7 +98,7 @@ impl Bundle {
             for entry in std::fs::read_dir(&folder).map_err(io)? {
                 let entry = entry.map_err(io)?;
                 // Links to folders aren't followed, so this ends.
-                if entry.file_type().map_err(io)?.is_dir() {
+                if entry.file_type().map_err(io)?.is_dir() && entry.file_name() != "lost+found" {
                     folders.push(entry.path());
                 } else if segment_name(&entry.path()).is_some() {
                     found.push(entry.path());

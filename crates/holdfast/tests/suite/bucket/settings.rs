@@ -1,7 +1,7 @@
 //! Settings that name a bucket, and those that don't go together.
 
 use bucket::RemoteBucket;
-use bucket::remote::{Access, Addressing};
+use bucket::remote::{Access, Addressing, Secret};
 
 use super::load;
 
@@ -53,7 +53,10 @@ fn each_vendor_is_given_what_it_asks_for() {
     };
     assert_eq!(region.as_deref(), Some("eu-central-1"));
     assert_eq!(addressing, Addressing::VirtualHosted);
-    assert_eq!(key, Some(("host".to_owned(), "s3cr3t".to_owned().into())));
+    assert_eq!(
+        key,
+        Some(("host".to_owned().into(), "s3cr3t".to_owned().into()))
+    );
 
     let google = remote(&["--bucket-url=gs://backup"], &[SECRET])
         .unwrap()
@@ -184,11 +187,15 @@ fn the_secret_comes_from_the_environment_or_a_file_and_is_never_shown() {
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "s3cr3t\n").unwrap();
     let file = format!("--bucket-secret-file={}", secret.display());
-    let from_file = load(&[flags[0], flags[1], &file], &[]).unwrap();
+    let id = folder.path().join("id");
+    std::fs::write(&id, "host").unwrap();
+    let id_file = format!("--bucket-key-id-file={}", id.display());
+    let from_file = load(&[flags[0], &id_file, &file], &[]).unwrap();
     let Access::S3 { key, .. } = from_file.config.remote_bucket().unwrap().unwrap().access else {
         panic!("expected S3");
     };
-    assert_eq!(key, Some(("host".to_owned(), "s3cr3t".to_owned().into())));
+    let expected = [id, secret].map(|path| Secret::from_file(path).unwrap());
+    assert_eq!(key, Some(expected.into()));
 }
 
 #[test]
