@@ -23,6 +23,7 @@ mod meeting;
 mod members;
 mod operator;
 mod outages;
+mod outbound;
 mod own_spaces;
 mod ownership;
 mod postgres;

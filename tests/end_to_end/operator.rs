@@ -78,6 +78,7 @@ async fn nobody_without_the_token_asks_anything_of_a_host() {
         );
         let answer = http(address, request.as_bytes(), WAIT).await.unwrap();
         assert_eq!(answer.status, expected);
+        assert_eq!(answer.header("access-control-allow-origin"), None);
     }
     kit.finish().await;
 }
@@ -141,4 +142,37 @@ async fn a_bucket_left_as_it_is_stays_so_when_the_host_is_started_again() {
     kit.restart().await;
     assert!(paused(&kit).await);
     kit.finish().await;
+}
+
+#[tokio::test]
+async fn an_unreachable_host_is_not_mistaken_for_a_stopped_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let host = crate::served::Served::start(folder, &[]);
+    assert!(
+        holdfast(folder, &["bucket", "pause"])
+            .await
+            .status
+            .success()
+    );
+    for (file, content, expected) in [
+        ("admin.token", "wrong", "rejected the token"),
+        ("admin.address", "", "missing or invalid"),
+        ("admin.address", "127.0.0.1:1", "connection was refused"),
+    ] {
+        std::fs::write(folder.join(file), content).unwrap();
+        for command in ["bucket pause", "bucket resume", "carry list", "try"] {
+            let output = holdfast(folder, &Vec::from_iter(command.split(' '))).await;
+            assert!(!output.status.success(), "{command}");
+            assert!(said(&output).contains(expected), "{}", said(&output));
+        }
+    }
+    assert!(folder.join("bucket-paused").exists());
+    host.kill();
+    assert!(
+        holdfast(folder, &["bucket", "resume"])
+            .await
+            .status
+            .success()
+    );
 }

@@ -1,60 +1,66 @@
-//! Calls to a running host by its operator's commands (see [`crate::admin`]).
+//! The command line's client for the admin API (see [`crate::admin`]).
 
+use std::error::Error;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Bytes;
-use hyper::{Method, Request, StatusCode, header};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use reqwest::{Method, StatusCode, header};
 use serde::de::DeserializeOwned;
 
 use crate::admin::{ADDRESS_FILE, TOKEN_FILE};
 
-/// No answer is longer.
-const MOST_ANSWER_BYTES: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Changes such as a flush wait for the bucket.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Why a call got no good answer.
+/// Why an admin API call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// No host runs with this data folder.
-    #[error("no host answers for the data folder {}", .0.display())]
+    /// No host is listening and the data folder is not locked. This is the only error after which a
+    /// command may work offline.
+    #[error("no host is running with the data folder {}: start it, or check --data", .0.display())]
     NoHost(PathBuf),
-    /// The token of the data folder can't be read.
-    #[error("the data folder's {TOKEN_FILE} can't be read: {0}")]
-    Token(#[source] std::io::Error),
-    /// The host said no, and why.
+    /// A process holds the data folder but accepts no connections.
+    #[error(
+        "the data folder is in use, but the admin API is unreachable: {0}. Retry if the host is \
+         starting or stopping, or run this command in the host's container"
+    )]
+    Unreachable(String),
+    /// A file in the data folder is unreadable.
+    #[error("cannot read {path}: {1}. Run this command as the host's user", path = .0.display())]
+    File(PathBuf, io::Error),
+    /// The server rejected the token.
+    #[error(
+        "the admin API at {0} rejected the token in {TOKEN_FILE} (401): check that --data names the \
+         running host's folder. If this folder's host is stopped, delete its stale {ADDRESS_FILE}"
+    )]
+    Unauthorized(SocketAddr),
+    /// The host refused the request.
     #[error("{1} ({0})")]
     Refused(StatusCode, String),
-    /// What came is no answer of a host.
-    #[error("what answers on the port of the data folder's host is none: {0}")]
-    Strange(String),
+    /// No valid response arrived. The request may still have taken effect.
+    #[error("admin API request failed: {0}")]
+    Failed(String),
 }
 
-/// Makes calls to one host.
+/// Calls the host that runs with a data folder.
 pub struct AdminClient {
-    client: Client<HttpConnector, Full<Bytes>>,
     data: PathBuf,
-    /// Where the last host of the folder was started, if any was.
-    address: Option<SocketAddr>,
-    token: Result<String, std::io::Error>,
 }
 
 impl AdminClient {
-    /// Calls the host that runs with a data folder.
+    /// Each call reads the address and token from the folder `data`.
     pub fn new(data: &Path) -> AdminClient {
-        let address = std::fs::read_to_string(data.join(ADDRESS_FILE)).ok();
         AdminClient {
-            client: Client::builder(TokioExecutor::new()).build_http(),
             data: data.to_owned(),
-            address: address.and_then(|address| address.trim().parse().ok()),
-            token: std::fs::read_to_string(data.join(TOKEN_FILE)),
         }
     }
 
-    /// Makes a call and reads its answer.
+    /// Sends a request and parses the JSON response.
     ///
     /// # Errors
     /// [`CallError`].
@@ -64,47 +70,79 @@ impl AdminClient {
         path: &str,
         body: Vec<u8>,
     ) -> Result<T, CallError> {
-        let answer = self.send(method, path, body).await?;
-        serde_json::from_slice(&answer).map_err(|error| CallError::Strange(error.to_string()))
+        serde_json::from_slice(&self.send(method, path, body).await?).map_err(failed)
     }
 
-    /// Makes a call whose answer is empty.
+    /// Sends a request and returns the response body.
     ///
     /// # Errors
     /// [`CallError`].
-    pub async fn send(self, method: Method, path: &str, body: Vec<u8>) -> Result<Bytes, CallError> {
-        let Some(address) = self.address else {
-            return Err(CallError::NoHost(self.data));
+    pub async fn send(
+        self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+    ) -> Result<Vec<u8>, CallError> {
+        let Ok(address) = self.read(ADDRESS_FILE)?.parse::<SocketAddr>() else {
+            return Err(self.not_listening(format!("{ADDRESS_FILE} is missing or invalid")));
         };
-        let token = self.token.map_err(CallError::Token)?;
-        let strange = |why: String| CallError::Strange(why);
-        let request = Request::builder()
-            .method(method)
-            .uri(format!("http://{address}{path}"))
-            .header(header::AUTHORIZATION, format!("Bearer {token}"))
+        // HTTP_PROXY must never receive the token.
+        let client = outbound::client_builder(&[]).map_err(failed)?.no_proxy();
+        let client = client
+            .connect_timeout(CONNECT_TIMEOUT)
+            .build()
+            .map_err(failed)?;
+        let timeout = if method.is_safe() {
+            QUERY_TIMEOUT
+        } else {
+            CHANGE_TIMEOUT
+        };
+        let request = client
+            .request(method, format!("http://{address}{path}"))
+            .bearer_auth(self.read(TOKEN_FILE)?)
             .header(header::CONTENT_TYPE, "application/json")
-            .body(Full::new(Bytes::from(body)))
-            .map_err(|error| strange(error.to_string()))?;
-        let response = match self.client.request(request).await {
-            Ok(response) => response,
-            Err(error) if error.is_connect() => return Err(CallError::NoHost(self.data)),
-            Err(error) => return Err(strange(error.to_string())),
-        };
-        let status = response.status();
-        let body = Limited::new(response.into_body(), MOST_ANSWER_BYTES)
-            .collect()
-            .await;
-        let body = body.map_err(|error| strange(error.to_string()))?.to_bytes();
-        if status.is_success() {
-            return Ok(body);
+            .timeout(timeout)
+            .body(body);
+        let mut response = request
+            .send()
+            .await
+            .map_err(|error| match error.is_connect() {
+                true => self.not_listening(format!("{address}: {}", outbound::describe(&error))),
+                false => failed(error),
+            })?;
+        let body = outbound::read_body(&mut response, MAX_RESPONSE_BYTES).await;
+        let too_long =
+            || CallError::Failed(format!("the response exceeds {MAX_RESPONSE_BYTES} bytes"));
+        let body = body.map_err(failed)?.ok_or_else(too_long)?;
+        match response.status() {
+            status if status.is_success() => Ok(body),
+            StatusCode::UNAUTHORIZED => Err(CallError::Unauthorized(address)),
+            status => Err(CallError::Refused(
+                status,
+                String::from_utf8_lossy(&body).trim().to_owned(),
+            )),
         }
-        // Another host has the port by now, and the one of this folder is gone.
-        if status == StatusCode::UNAUTHORIZED {
-            return Err(CallError::NoHost(self.data));
-        }
-        Err(CallError::Refused(
-            status,
-            String::from_utf8_lossy(&body).trim().to_owned(),
-        ))
     }
+
+    /// Reads a file in the data folder. A missing file counts as empty.
+    fn read(&self, name: &str) -> Result<String, CallError> {
+        let path = self.data.join(name);
+        match std::fs::read_to_string(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(CallError::File(path, error)),
+            text => Ok(text.unwrap_or_default().trim().to_owned()),
+        }
+    }
+
+    /// A failed connection does not prove that the host is stopped. A free lock does.
+    fn not_listening(&self, cause: String) -> CallError {
+        match store::is_folder_locked(&self.data) {
+            Ok(false) => CallError::NoHost(self.data.clone()),
+            Ok(true) => CallError::Unreachable(cause),
+            Err(error) => CallError::File(self.data.clone(), error),
+        }
+    }
+}
+
+fn failed(error: impl Error + 'static) -> CallError {
+    CallError::Failed(outbound::describe(&error))
 }

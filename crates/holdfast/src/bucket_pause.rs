@@ -8,11 +8,12 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use hyper::Method;
-use store::sync_folder;
+use store::{Shard, sync_folder};
 
 use crate::admin_client::CallError;
-use crate::carry::client;
+use crate::carry::{client, close, new_holder, take_lease};
 use crate::config::Config;
+use crate::database::Database;
 use crate::private_file;
 
 /// It is in the data folder while the bucket is left as it is.
@@ -29,12 +30,12 @@ pub(crate) fn is_paused(data: &Path) -> io::Result<bool> {
     data.join(PAUSED_FILE).try_exists()
 }
 
-/// Has the host leave the bucket as it is, once it is done with the step under way.
+/// Pauses bucket maintenance after the current step. Returns whether a host was running.
 ///
 /// # Errors
 /// What stands in the way, in words for the operator.
-pub async fn begin(config: &Config) -> Result<()> {
-    tell(config, Method::POST).await?;
+pub async fn begin(config: &Config) -> Result<bool> {
+    let is_running = tell(config, Method::POST).await?;
     let file = config.data.join(PAUSED_FILE);
     let why = b"`holdfast bucket resume` takes this file away, and has the host go on.\n";
     private_file::write(&file, why).with_context(|| {
@@ -42,14 +43,16 @@ pub async fn begin(config: &Config) -> Result<()> {
             "paused until the host is started again, and not after that: {} can't be written",
             file.display()
         )
-    })
+    })?;
+    Ok(is_running)
 }
 
-/// Has the host go on.
+/// Resumes bucket maintenance. Returns whether a host was running.
 ///
 /// # Errors
 /// What stands in the way, in words for the operator.
-pub async fn end(config: &Config) -> Result<()> {
+pub async fn end(config: &Config) -> Result<bool> {
+    let is_running = tell(config, Method::DELETE).await?;
     let file = config.data.join(PAUSED_FILE);
     match std::fs::remove_file(&file) {
         Ok(()) => sync_folder(&config.data)?,
@@ -58,18 +61,32 @@ pub async fn end(config: &Config) -> Result<()> {
             return Err(error).with_context(|| format!("{} can't be removed", file.display()));
         }
     }
-    tell(config, Method::DELETE).await
+    Ok(is_running)
 }
 
-/// Tells the host, if one runs.
-async fn tell(config: &Config, method: Method) -> Result<()> {
+/// Sends the request to the host. Returns false if it is stopped.
+async fn tell(config: &Config, method: Method) -> Result<bool> {
     match client(config).send(method, ROUTE, Vec::new()).await {
-        Ok(_) => Ok(()),
-        Err(CallError::NoHost(_)) if config.data.try_exists()? => Ok(()),
+        Ok(_) => Ok(true),
+        Err(CallError::NoHost(_)) if config.data.try_exists()? => {
+            ensure_stopped(config).await.map(|()| false)
+        }
         Err(CallError::NoHost(data)) => bail!(
             "no host answers, and there is no data folder {}",
             data.display()
         ),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Fails if a host with another data folder is serving the same Postgres database.
+async fn ensure_stopped(config: &Config) -> Result<()> {
+    if config.postgres()?.is_none() {
+        return Ok(());
+    }
+    let database = Database::open(config).await?;
+    let lease = take_lease(config, &database, Shard(0), new_holder()?).await;
+    let lease =
+        lease.context("nothing was changed: run this command with the running host's --data")?;
+    close(database, lease).await
 }

@@ -177,7 +177,7 @@ pub(crate) async fn take_lease(
     bail!("no host answers, and another process holds the lease of the space's shard")
 }
 
-async fn close(database: Database, lease: Lease) -> Result<()> {
+pub(crate) async fn close(database: Database, lease: Lease) -> Result<()> {
     database.store().release_lease(&lease).await?;
     database.close().await;
     Ok(())

@@ -459,16 +459,22 @@ async fn bucket_command(command: BucketCommand, config: &Config) -> Result<ExitC
             });
         }
         BucketCommand::Pause(_) => {
-            bucket_pause::begin(config).await?;
+            if !bucket_pause::begin(config).await? {
+                say(NOT_RUNNING)?;
+            }
             say("Nothing in the bucket is rewritten or deleted until `holdfast bucket resume`.\n")?;
         }
         BucketCommand::Resume(_) => {
-            bucket_pause::end(config).await?;
+            if !bucket_pause::end(config).await? {
+                say(NOT_RUNNING)?;
+            }
             say("Segments are rewritten, deleted and proven again.\n")?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
+
+const NOT_RUNNING: &str = "No host is running with this data folder. From its next start:\n";
 
 async fn carry_command(command: CarryCommand, matches: &ArgMatches) -> Result<ExitCode> {
     let config = settings(matches)?.config;

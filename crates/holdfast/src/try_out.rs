@@ -63,7 +63,7 @@ pub(crate) async fn run(args: TryArgs, loaded: &Loaded) -> Result<ExitCode> {
             )?;
             with_own_host(&loaded.config.data, args.records).await
         }
-        Err(error) => Err(error).context("a host answers, and can't be asked"),
+        Err(error) => Err(error).context("cannot use the running host"),
     }
 }
 

@@ -65,7 +65,9 @@ pub use reasons::{
 pub use recovery::{RecoveryStore, RollbackDetector, Watermark};
 pub use room::{room_left, room_of};
 pub use segments::{Backlog, Behind, Replacement, SegmentKey, SegmentRow, StoreWriter};
-pub use sqlite::{DATABASE_FILE, LOCK_FILE, OpenError, SqliteReader, SqliteStore, lock_folder};
+pub use sqlite::{
+    DATABASE_FILE, LOCK_FILE, OpenError, SqliteReader, SqliteStore, is_folder_locked, lock_folder,
+};
 pub use subscriptions::{
     AcceptedRequest, OverdueSubscription, SubscriptionChange, Subscriptions, Written,
 };

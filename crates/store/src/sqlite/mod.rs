@@ -58,7 +58,7 @@ use crate::{
     SpaceBatch, Store, StoreError, StoreWriter, TakeLease, Tally, UnlistedSpace,
 };
 
-pub use open::{DATABASE_FILE, LOCK_FILE, OpenError, lock_folder};
+pub use open::{DATABASE_FILE, LOCK_FILE, OpenError, is_folder_locked, lock_folder};
 pub use reader::SqliteReader;
 
 /// The one shard of a SQLite store: there is one process to own it.

@@ -154,6 +154,22 @@ pub fn lock_folder(folder: &Path) -> Result<File, OpenError> {
     }
 }
 
+/// Whether a process holds the data folder's lock. Creates nothing.
+///
+/// # Errors
+/// The lock file exists but cannot be opened or tested.
+pub fn is_folder_locked(folder: &Path) -> std::io::Result<bool> {
+    let file = match File::open(folder.join(LOCK_FILE)) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(false),
+        file => file?,
+    };
+    match file.try_lock_shared() {
+        Ok(()) => file.unlock().map(|()| false),
+        Err(TryLockError::WouldBlock) => Ok(true),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
 /// Connections that live as long as the store and are each checked when made.
 fn pool(connections: u32, foreign_keys: bool) -> SqlitePoolOptions {
     SqlitePoolOptions::new()
