@@ -255,3 +255,25 @@ async fn a_host_that_stands_by_for_another_says_how_it_is_and_serves_once_a_leas
     assert_ne!(ask("/admin/openapi.json").await.unwrap().0, 503);
     assert!(host.stop().await);
 }
+
+#[tokio::test]
+async fn pausing_from_another_data_folder_fails_while_a_host_serves_the_database() {
+    let server = Server::start();
+    divide(&server, 1).await;
+    let [own, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let url = own.path().join("url");
+    std::fs::write(&url, server.url()).unwrap();
+    let flags = [
+        "--lease-seconds=5",
+        "--store-url-file",
+        url.to_str().unwrap(),
+    ];
+    let _host = crate::served::Served::start(own.path(), &flags);
+    let output = holdfast(other.path(), &server, &["bucket", "pause"]).await;
+    assert!(!output.status.success());
+    assert!(
+        said(&output).contains("nothing was changed"),
+        "{}",
+        said(&output)
+    );
+}
