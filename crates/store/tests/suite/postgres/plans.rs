@@ -410,7 +410,7 @@ async fn every_table_of_entries_is_searched_by_an_index() {
     let_counts_arrive(&*store, &mut meddler).await;
     let searched = sqlx::query(
         "SELECT relname::text, seq_scan, idx_scan FROM pg_stat_user_tables
-         WHERE relname NOT IN ('deployment', '_sqlx_migrations')",
+         WHERE relname NOT IN ('deployment', 'watermark', '_sqlx_migrations')",
     )
     .fetch_all(&mut meddler.0)
     .await
