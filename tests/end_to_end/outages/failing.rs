@@ -48,7 +48,13 @@ impl Failing {
         migrate(&options, Some(2)).await.unwrap();
         let proxy = Proxy::start(&server);
         let url = proxy.url();
-        let flags = ["--store-url", &url, "--lease-seconds", "5"];
+        // The pool must fit the smallest `max_connections` these tests set.
+        let flags = [
+            "--store-url",
+            &url,
+            "--lease-seconds=5",
+            "--store-connections=8",
+        ];
         let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
         kit.secret(url);
         let (account, space) = found(Visibility::Private);
