@@ -90,11 +90,12 @@ pub(crate) async fn nothing_is_given_up_while_somebody_suspended_may_have_asked_
 }
 
 pub(crate) async fn a_carry_space_known_from_a_document_alone_is_read_back(store: &dyn Database) {
-    let (there, gone) = (documented(2, 2), documented(3, 3));
+    let (there, mut gone) = (documented(2, 2), documented(3, 3));
     let lease = attached(store, 2, 2).await;
     let made = store.subscription(&id(2)).await.unwrap().unwrap();
     attached(store, 3, 3).await;
     let forgotten = store.subscription(&id(3)).await.unwrap().unwrap();
+    gone.0.revision = forgotten.revision;
     let forgotten = store
         .forget_subscription(&id(3), forgotten.revision, 9)
         .await;
@@ -135,6 +136,11 @@ pub(crate) async fn a_carry_space_known_from_a_document_alone_is_read_back(store
     let written = store.write_subscription(&change).await.unwrap();
     assert_eq!(written, Written::Now);
     assert!(store.open(&space(5)).await.unwrap().unwrap().is_lost);
+
+    // A backup newer than the swept revision is restored, and can be swept again.
+    let renewed = [documented(3, 3)];
+    assert_eq!(store.restore_subscriptions(&renewed).await.unwrap(), 1);
+    assert!(store.forget_subscription(&id(3), 7, 9).await.unwrap());
 }
 
 pub(crate) async fn a_shard_has_changed_until_its_rows_are_listed_and_its_passes_read(
