@@ -292,10 +292,6 @@ impl Engine {
         let job = self.next_job();
         if lane == Lane::Live {
             self.last_live = Some(now);
-            self.fetching.wrote(id, now);
-            if let Some(peer) = self.peers.get_mut(&id) {
-                peer.serving.wrote(now);
-            }
         }
         let payer = self.payer(id);
         self.intake

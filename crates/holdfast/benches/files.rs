@@ -190,12 +190,11 @@ impl Bench {
         for (way, took) in [("out", out), ("in", into)] {
             let ratio = took.0.as_secs_f64() / quiet.0.as_secs_f64();
             println!(
-                "{link}, a push while a file goes {way}: p50 {:.1} ms, p99 {:.1} ms of {} pushes, {ratio:.2} of quiet ({:.1} ms), bar 2: {}",
+                "{link}, a push while a file goes {way}: p50 {:.1} ms, p99 {:.1} ms of {} pushes, {ratio:.2} of quiet ({:.1} ms)",
                 took.1.as_secs_f64() * 1_000.0,
                 took.0.as_secs_f64() * 1_000.0,
                 took.2,
                 quiet.0.as_secs_f64() * 1_000.0,
-                verdict(ratio <= 2.0),
             );
         }
     }

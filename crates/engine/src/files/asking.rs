@@ -218,7 +218,6 @@ impl Engine {
     }
 
     fn ask_for_file(&mut self, at: usize, peer: PeerId, asked: Asked, now: Millis) {
-        let asked = self.fetching.share_of(peer, asked, now);
         let id = self.next_request();
         let Some(fetch) = self.fetching.files.get_mut(at) else {
             return;
@@ -231,10 +230,8 @@ impl Engine {
         };
         let transfer = FileFetch::new(want, file.size);
         fetch.asked(peer, asked.clone(), transfer, id, now);
-        let want = self.enveloped(|out| write_want_file(out, id, &file.id, &asked));
-        if let Some(want) = self.fetching.asks(peer, id, want, now) {
-            self.send_enveloped(peer, want);
-        }
+        self.fetching.record_request(peer, id, now);
+        self.send(peer, |out| write_want_file(out, id, &file.id, &asked));
     }
 
     /// Whether nobody here can bring a file on, now or once they are less busy.
@@ -313,9 +310,6 @@ impl Engine {
             .give_up(now, silence, slowest, rest, is_held_up);
         for _ in 0..given_up {
             self.count(Count::File("given-up"));
-        }
-        while let Some((peer, want)) = self.fetching.next_want(now) {
-            self.send_enveloped(peer, want);
         }
         if self.keeping_files.passed(now) {
             self.fetching.is_changed = true;

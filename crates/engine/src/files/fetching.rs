@@ -7,9 +7,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
 use minca_record::files::{FileId, NamedFile};
-use minca_sync::message::{Asked, RequestId};
+use minca_sync::message::RequestId;
 
 use super::fetch::Fetch;
 use super::giver::{Giver, Place};
@@ -286,7 +285,7 @@ impl Fetching {
         givers
             .flat_map(|giver| {
                 let given_up_at = giver.given_up_at(silence, slowest);
-                [given_up_at, giver.left_alone_until, giver.pace.due()]
+                [given_up_at, giver.left_alone_until]
             })
             .flatten()
             .chain(self.again)
@@ -354,44 +353,15 @@ impl Fetching {
         giver.map(|giver| giver.busy_in = self.walks).is_some()
     }
 
-    /// What of this a peer is asked for at once.
-    pub(super) fn share_of(&mut self, peer: PeerId, asked: Asked, now: Millis) -> Asked {
-        match self.givers.get_mut(&peer) {
-            Some(giver) => giver.pace.share_of(asked, now),
-            None => asked,
-        }
-    }
-
-    /// A peer is to be asked for something of a file with this `want-file`. Gives the one that it may
-    /// be told now.
-    pub(super) fn asks(
-        &mut self,
-        peer: PeerId,
-        id: RequestId,
-        want: Bytes,
-        now: Millis,
-    ) -> Option<Bytes> {
-        let giver = self.givers.get_mut(&peer)?;
-        if giver.requests.is_empty() {
-            (giver.heard, giver.brought) = (now, now);
-        }
-        giver.busy_in = self.walks;
-        giver.requests.push(id);
-        giver.pace.hold(id, want);
-        giver.pace.next(now)
-    }
-
-    /// A peer pushed a version live.
-    pub(crate) fn wrote(&mut self, peer: PeerId, now: Millis) {
+    /// Records a `want-file` sent to `peer`.
+    pub(super) fn record_request(&mut self, peer: PeerId, id: RequestId, now: Millis) {
         if let Some(giver) = self.givers.get_mut(&peer) {
-            giver.pace.wrote(now);
+            if giver.requests.is_empty() {
+                (giver.heard, giver.brought) = (now, now);
+            }
+            giver.busy_in = self.walks;
+            giver.requests.push(id);
         }
-    }
-
-    /// The next `want-file` that was held and may be said now, and to whom.
-    pub(super) fn next_want(&mut self, now: Millis) -> Option<(PeerId, Bytes)> {
-        let mut givers = self.givers.iter_mut();
-        givers.find_map(|(peer, giver)| Some((*peer, giver.pace.next(now)?)))
     }
 
     /// A peer sent something of a file, be it wanted or not any more.
@@ -433,7 +403,6 @@ impl Fetching {
         if let Some(giver) = self.givers.get_mut(&peer) {
             giver.busy_in = self.walks;
             giver.requests.retain(|request| *request != id);
-            giver.pace.forget(id);
         }
     }
 
@@ -460,7 +429,6 @@ impl Fetching {
             let at = giver.given_up_at(silence, slowest);
             if at.is_some_and(|at| at <= now) {
                 giver.requests.clear();
-                giver.pace.forget_all();
                 let rest = if is_held_up(peer) { silence } else { rest };
                 giver.left_alone_until = Some(now + rest);
                 for fetch in &mut self.files {

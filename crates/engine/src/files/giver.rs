@@ -6,7 +6,6 @@ use std::ops::RangeInclusive;
 use minca_record::files::NamedFile;
 use minca_sync::message::RequestId;
 
-use super::pace::AskPace;
 use crate::event::Millis;
 
 /// Files noted as lacking at one peer. One that lacks more is asked no more until all are
@@ -37,7 +36,6 @@ pub(super) struct Giver {
     lacks: BTreeSet<Place>,
     /// Where it lacked too many to note: it isn't asked for these again before it was for all others.
     passed: Option<RangeInclusive<Place>>,
-    pub(super) pace: AskPace,
     /// It is too slow to be asked before then.
     pub(super) left_alone_until: Option<Millis>,
 }

@@ -10,7 +10,6 @@ mod event;
 mod fetch;
 mod fetching;
 mod giver;
-mod pace;
 mod serving;
 mod withheld;
 

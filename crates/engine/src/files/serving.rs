@@ -14,7 +14,6 @@ use minca_sync::envelope::write_sync;
 use minca_sync::message::{MAX_FILE_BYTES, Part, WantFile, write_file_bytes, write_file_done};
 
 use super::event::{FileEffect, FileRead};
-use super::pace::ReadPace;
 use crate::Engine;
 use crate::allowance::WORK;
 use crate::event::{Count, Effect, JobId, Millis, PeerId};
@@ -78,7 +77,6 @@ pub(crate) struct Serving {
     /// A rate limit delays the next reply until then.
     throttled_until: Option<Millis>,
     sweep_at: Option<Millis>,
-    pace: ReadPace,
 }
 
 /// The state of one reply.
@@ -123,14 +121,9 @@ impl Reply {
 }
 
 impl Serving {
-    /// The peer pushed a version live.
-    pub(crate) fn wrote(&mut self, now: Millis) {
-        self.pace.wrote(now);
-    }
-
     /// When the next timer fires.
     pub(crate) fn due(&self) -> Option<Millis> {
-        let timers = [self.pace.due(), self.throttled_until, self.sweep_at];
+        let timers = [self.throttled_until, self.sweep_at];
         timers.into_iter().flatten().min()
     }
 
@@ -185,7 +178,7 @@ impl Engine {
         self.send_frames(id, &mut serving, now);
         self.finish_replies(id, &mut serving, now);
         self.start_replies(id, &mut serving, now);
-        self.read_ahead(id, &mut serving, now);
+        self.read_ahead(id, &mut serving);
         if serving.sweep_at.is_some_and(|at| at <= now) {
             self.send_keepalives(id, &mut serving, now);
         }
@@ -268,10 +261,9 @@ impl Engine {
         }
     }
 
-    fn read_ahead(&mut self, id: PeerId, serving: &mut Serving, now: Millis) {
-        serving.pace.passed(now);
+    fn read_ahead(&mut self, id: PeerId, serving: &mut Serving) {
         for reply in &mut serving.active {
-            if reply.ready.is_empty() && !reply.is_reading && serving.pace.may_read(now) {
+            if reply.ready.is_empty() && !reply.is_reading {
                 reply.is_reading = true;
                 let job = reply.job;
                 self.do_with_file(FileEffect::Read { peer: id, job });

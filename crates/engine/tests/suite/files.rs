@@ -1,7 +1,6 @@
 //! Files fetched from whoever has them, checked and kept (05 §16.6).
 
 mod on_their_way;
-mod pace;
 mod room;
 mod turns;
 mod withheld;

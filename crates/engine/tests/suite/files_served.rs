@@ -97,37 +97,6 @@ fn a_file_never_keeps_other_messages_waiting() {
     assert!(host.files.is_quiet());
 }
 
-#[test]
-fn who_writes_gets_a_few_messages_of_files_every_2_milliseconds() {
-    let file = stored(600_000, 16);
-    let (mut host, mut pen) = host_and_pen();
-    for name in ["a", "b"] {
-        let note = pen.write(&Draft::first(name, "one"));
-        host.push(7, &note);
-        run(&mut host);
-    }
-    let held = host.files.hold(&file);
-    host.hear_sync(7, want(1, held.id, Asked::Chunks(0..=2)));
-    let mut messages = Vec::new();
-    let mut bytes = 0;
-    while bytes < file.len() {
-        let heard = heard(&mut host, 7);
-        messages.push(heard.len());
-        for message in heard {
-            if let Message::File(message) = message {
-                bytes += message.bytes.len();
-            }
-        }
-        if bytes < file.len() {
-            assert_eq!(host.engine.next_wake(), Some(host.now + 2));
-            host.now += 2;
-            host.event(Event::Tick);
-        }
-    }
-    // Here a chunk is read at once, the first when it is asked for.
-    assert_eq!(messages, [22, 4]);
-}
-
 /// Lets each host do what it has due within a second. Whether any had something.
 fn do_what_is_due_soon(hosts: &mut [Host]) -> bool {
     let mut any = false;
