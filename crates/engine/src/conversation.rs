@@ -94,6 +94,15 @@ impl Engine {
         self.say_if_level(id, now);
     }
 
+    /// Whether a message from this peer, connected or not, is still queued or being ingested.
+    pub fn has_pending_messages(&self, id: PeerId) -> bool {
+        let is_queued = self
+            .peers
+            .get(&id)
+            .is_some_and(|peer| !peer.inbox.is_empty());
+        is_queued || self.intake.takes_of(id) > 0
+    }
+
     /// The peer's next message, if it may be handled now.
     fn next_message(&mut self, id: PeerId, now: Millis) -> Option<(PeerMessage, usize)> {
         if self.peers.get(&id)?.inbox.is_empty() {

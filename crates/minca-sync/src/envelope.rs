@@ -2,7 +2,7 @@
 
 use minca_record::{
     did::Did,
-    json::{MESSAGE_DEPTH, ReadError, Text, Value, read_in_steps},
+    json::{MESSAGE_DEPTH, ReadError, Text, Value, read},
 };
 
 use crate::frame::Frame;
@@ -53,21 +53,10 @@ impl Envelope {
     /// # Errors
     /// [`MalformedEnvelope`].
     pub fn read(message: Frame<'_>) -> Result<Option<Self>, MalformedEnvelope> {
-        Self::read_in_steps(message, || {})
-    }
-
-    /// [`Envelope::read`], in the steps of [`read_in_steps`].
-    ///
-    /// # Errors
-    /// [`MalformedEnvelope`].
-    pub fn read_in_steps(
-        message: Frame<'_>,
-        between_steps: impl FnMut(),
-    ) -> Result<Option<Self>, MalformedEnvelope> {
         let Frame::Binary(bytes) = message else {
             return Ok(None);
         };
-        let value = read_in_steps(bytes, MESSAGE_DEPTH, between_steps)?;
+        let value = read(bytes, MESSAGE_DEPTH)?;
         let mut object = value.into_object().ok_or(MalformedEnvelope::NotAnObject)?;
         let Some(Value::String(kind)) = object.remove("type") else {
             return Err(MalformedEnvelope::NoType);

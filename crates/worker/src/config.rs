@@ -26,9 +26,10 @@ pub struct WorkerConfig {
     /// Commits of different shards that may be landing at once, at least 1. Each
     /// needs a connection of the store.
     pub commits_at_once: usize,
-    /// Reads of versions for peers that lack them, at once, at least 1; and as many places to make
-    /// messages of files for them.
-    pub bulk_reads_at_once: usize,
+    /// Store connections that peers' downloads may occupy, at least 1.
+    pub max_concurrent_bulk_reads: usize,
+    /// Bytes for messages that take unusually much memory to parse, such as long arrays of numbers.
+    pub parse_memory: usize,
     /// What was written is in the bucket at the latest after so long.
     pub flush_after: Duration,
     /// What a space wrote is brought there at once when it is so much, in bytes; the
@@ -65,7 +66,8 @@ impl Default for WorkerConfig {
             wait_for_memory: Duration::from_secs(45),
             lease: Duration::from_secs(15),
             commits_at_once: 4,
-            bulk_reads_at_once: std::thread::available_parallelism().map_or(1, |it| it.get() / 2),
+            max_concurrent_bulk_reads: 4,
+            parse_memory: 1 << 30,
             flush_after: Duration::from_secs(300),
             segment_bytes: 1 << 20,
             compact_after: Duration::from_secs(43_200),

@@ -1,79 +1,39 @@
-//! The worker's half of one connection: what a peer sends is parsed here, in
-//! order, and handed to its space's task.
+//! The worker's half of a connection: parses a peer's messages in order and forwards them to the
+//! space's task.
 //!
-//! How much may wait here is bounded by the link's window; while the space's
-//! task is busy this waits for it, no bytes are given back to the front-end, and
-//! the socket is not read. The task that hears the link never waits for any of it.
+//! The link window bounds the queue. While the space is busy no credit is returned, so the
+//! front-end stops reading the socket. The router never waits for a connection.
 
-use std::num::NonZero;
-use std::panic::catch_unwind;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread::available_parallelism;
 
 use bytes::Bytes;
-use engine::PeerMessage;
+use engine::{Lane, Party, PeerId, PeerMessage};
+use futures::FutureExt;
 use link::channel::LinkSender;
-use link::{ConnectionId, ToFront, worked_on};
+use link::{ConnectionId, ToFront};
+use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::json::Value;
 use minca_sync::close::Close;
-use minca_sync::envelope::{Envelope, Kind};
-use minca_sync::frame::Frame;
-use minca_sync::message::{Message, limit_passed};
-use prometheus::IntCounterVec;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::metrics::WorkerMetrics;
+use crate::fair_queue::Submitter;
+use crate::parser::{ParseError, Parser, UNRESERVED_BYTES};
 use crate::space::Input;
-use crate::yielding::{GiveWay, YieldingThreads};
 
-/// A message over this is parsed on a thread that yields to those that serve sockets.
-const PARSED_ASIDE: usize = 32 << 10;
-/// A message over this is parsed only a few at once: it takes many times its size.
-const BIG: usize = 1 << 20;
-/// How many of those at once, at most (04 §7.2); and on no more than half of the cores, as one
-/// can take a second of them, in which everybody else's messages wait.
-const BIG_AT_ONCE: usize = 4;
 /// Messages that may wait for a connection's task. It holds a full link window of the smallest
 /// sync messages, so a burst gets backpressure instead of a close.
 const MESSAGES_WAITING: usize = link::INBOUND_WINDOW / 64;
 
-/// Where long messages are parsed, and room for those that take many times their size then.
+/// Pauses a connection, and holds its reserved memory, until dropped. The space drops it once it
+/// has handled all earlier messages of the connection.
 #[derive(Debug)]
-pub(crate) struct Parsers {
-    threads: Arc<YieldingThreads>,
-    places: Semaphore,
-    limited: IntCounterVec,
-}
-
-impl Parsers {
-    pub(crate) fn new(threads: Arc<YieldingThreads>, metrics: &WorkerMetrics) -> Parsers {
-        Parsers {
-            threads,
-            places: Semaphore::new(big_at_once()),
-            limited: metrics.limited.clone(),
-        }
-    }
-
-    /// A place for one, once there is one.
-    async fn place(&self) -> Option<SemaphorePermit<'_>> {
-        if let Ok(place) = self.places.try_acquire() {
-            return Some(place);
-        }
-        self.count("big-messages");
-        self.places.acquire().await.ok()
-    }
-
-    fn count(&self, limit: &str) {
-        self.limited.with_label_values(&[limit]).inc();
-    }
-}
-
-fn big_at_once() -> usize {
-    let cores = available_parallelism().map_or(1, NonZero::get);
-    (cores / 2).clamp(1, BIG_AT_ONCE)
+pub(crate) struct Barrier {
+    _reservation: Option<OwnedSemaphorePermit>,
+    _passed: oneshot::Sender<()>,
 }
 
 /// What the task that hears the link keeps of a connection.
@@ -81,6 +41,7 @@ fn big_at_once() -> usize {
 pub(crate) struct Connection {
     messages: mpsc::Sender<Inbound>,
     room: Arc<Room>,
+    _connected: DropGuard,
 }
 
 #[derive(Debug)]
@@ -109,22 +70,38 @@ impl Connection {
     /// Starts a connection's task, which first has its peer join.
     pub(crate) fn start(
         proven: Proven,
+        space_id: ContentId,
         space: mpsc::Sender<Input>,
         to_front: LinkSender<ToFront>,
-        parsers: Arc<Parsers>,
+        parser: Arc<Parser>,
     ) -> Connection {
-        let (messages, waiting) = mpsc::channel(MESSAGES_WAITING);
-        let room = Arc::new(Room::default());
-        let room_came = Arc::clone(&room);
+        let (messages, inbound) = mpsc::channel(MESSAGES_WAITING);
+        let connection = proven.connection;
+        let task = Task {
+            connection,
+            from: Submitter {
+                lane: Lane::Bulk,
+                space: space_id,
+                party: Party::Address(proven.address),
+                peer: PeerId(connection.0),
+            },
+            space,
+            parser,
+            room: Arc::default(),
+            disconnected: CancellationToken::new(),
+        };
+        let handle = Connection {
+            messages,
+            room: Arc::clone(&task.room),
+            _connected: task.disconnected.clone().drop_guard(),
+        };
         tokio::spawn(async move {
-            let connection = proven.connection;
-            if run(proven, waiting, room_came, space, parsers).await == Ended::ByHost {
-                // Nobody else would ever tell the peer.
-                let code = Close::InternalError.code();
+            if let Err(close) = task.run(proven, inbound).await {
+                let code = close.code();
                 let _ = to_front.send(ToFront::Close { connection, code }).await;
             }
         });
-        Connection { messages, room }
+        handle
     }
 
     /// Takes a message; false where more wait than the window allows.
@@ -148,148 +125,92 @@ impl Connection {
     }
 }
 
-/// Why a connection's task is over.
-#[derive(PartialEq, Eq)]
-enum Ended {
-    /// The socket is gone.
-    ByPeer,
-    /// The space's task is gone, or a message could not be parsed.
-    ByHost,
+struct Task {
+    connection: ConnectionId,
+    from: Submitter,
+    space: mpsc::Sender<Input>,
+    parser: Arc<Parser>,
+    room: Arc<Room>,
+    disconnected: CancellationToken,
 }
 
-async fn run(
-    proven: Proven,
-    mut messages: mpsc::Receiver<Inbound>,
-    room: Arc<Room>,
-    space: mpsc::Sender<Input>,
-    parsers: Arc<Parsers>,
-) -> Ended {
-    let connection = proven.connection;
-    let mut input = Input::Join(proven);
-    let ended = loop {
-        if space.send(input).await.is_err() {
-            return Ended::ByHost;
-        }
-        input = tokio::select! {
+impl Task {
+    /// Runs until the peer disconnects, or fails with the reason to close its socket.
+    async fn run(self, proven: Proven, inbound: mpsc::Receiver<Inbound>) -> Result<(), Close> {
+        let connection = self.connection;
+        self.send(Input::Join(proven)).await?;
+        // Credit must keep flowing while a message waits: the engine may need it to make progress.
+        let result = tokio::select! {
             biased;
-            () = space.closed() => return Ended::ByHost,
-            () = room.came.notified() => {
-                Input::Room { connection, bytes: room.bytes.swap(0, Ordering::AcqRel) }
-            }
-            inbound = messages.recv() => match inbound {
-                None => break Ended::ByPeer,
-                Some(Inbound::Oversized) => {
-                    Input::Message { connection, message: PeerMessage::Oversized, bytes: 0 }
-                }
-                Some(Inbound::Message(bytes)) => {
-                    let length = bytes.len();
-                    worked_on(length.min(PARSED_ASIDE)).await;
-                    match parse(bytes, &parsers).await {
-                        Some(message) => Input::Message { connection, message, bytes: length },
-                        None => break Ended::ByHost,
-                    }
-                }
+            () = self.space.closed() => Err(Close::InternalError),
+            result = self.forward_credit() => result,
+            result = AssertUnwindSafe(self.forward_messages(inbound)).catch_unwind() => {
+                result.unwrap_or(Err(Close::InternalError))
             }
         };
-    };
-    // The space's task may be gone, and everyone of it with it.
-    let _ = space.send(Input::Leave { connection }).await;
-    ended
-}
-
-/// Reads a message, and counts the limit it goes over. `None` if that panics.
-async fn parse(bytes: Bytes, parsers: &Parsers) -> Option<PeerMessage> {
-    let (message, limit) = match bytes.len() <= PARSED_ASIDE {
-        true => catch_unwind(|| read(&bytes, || {})).ok()?,
-        false => parse_aside(bytes, parsers).await?,
-    };
-    if let Some(limit) = limit {
-        parsers.count(limit);
-    }
-    Some(message)
-}
-
-async fn parse_aside(bytes: Bytes, parsers: &Parsers) -> Option<Read> {
-    let _place = match bytes.len() > BIG {
-        true => Some(parsers.place().await?),
-        false => None,
-    };
-    let mut give_way = GiveWay::default();
-    let read = move || read(&bytes, || give_way.between_steps());
-    parsers.threads.compute(read).await
-}
-
-/// A message, and the limit it went over.
-type Read = (PeerMessage, Option<&'static str>);
-
-/// A data message, taken out of its envelope (04 §9) and checked (05 §4).
-fn read(bytes: &[u8], between_steps: impl FnMut()) -> Read {
-    let envelope = match Envelope::read_in_steps(Frame::Binary(bytes), between_steps) {
-        Ok(Some(envelope)) => envelope,
-        Ok(None) => return (PeerMessage::Ignored, None),
-        Err(_) => return (PeerMessage::Malformed, None),
-    };
-    let message = match envelope.kind {
-        Kind::Sync => {
-            let limit = limit_passed(&envelope.payload);
-            return (read_sync(envelope.payload), limit);
-        }
-        Kind::Who => PeerMessage::Who(envelope.payload),
-        Kind::Live => PeerMessage::Live,
-        Kind::Other(_) => PeerMessage::Ignored,
-    };
-    (message, None)
-}
-
-fn read_sync(payload: Value) -> PeerMessage {
-    match Message::read(payload) {
-        Ok(Message::Versions(mut message)) => {
-            // Nothing else is ever taken in, and to free it may take long.
-            message.versions.retain(|entry| entry.as_object().is_some());
-            PeerMessage::Sync(Message::Versions(message))
-        }
-        Ok(message) => PeerMessage::Sync(message),
-        // Dropped and never answered: it is no part of this version's sync.
-        Err(_) => PeerMessage::Ignored,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use futures::FutureExt;
-
-    #[test]
-    fn a_long_message_is_read_in_steps() {
-        let entries = vec!["{}"; PARSED_ASIDE].join(",");
-        let message = format!(
-            r#"{{"type":"sync","payload":{{"v":8,"type":"versions","versions":[{entries}]}}}}"#
-        );
-        let mut steps = 0;
-        let (read, limit) = read(message.as_bytes(), || steps += 1);
-        assert!(matches!(read, PeerMessage::Sync(Message::Versions(_))));
-        assert_eq!(limit, Some("versions"));
-        assert!(steps > 10, "{steps}");
+        let _ = self.send(Input::Leave { connection }).await;
+        result
     }
 
-    #[tokio::test]
-    async fn a_few_big_messages_are_parsed_at_once_and_the_next_waits() {
-        let metrics = WorkerMetrics::register(&prometheus::Registry::new()).unwrap();
-        let threads = Arc::new(YieldingThreads::start().unwrap());
-        let big = Parsers::new(threads, &metrics);
-        let mut places = Vec::new();
-        for _ in 0..big_at_once() {
-            places.push(big.place().await);
+    async fn forward_credit(&self) -> Result<(), Close> {
+        let connection = self.connection;
+        loop {
+            self.room.came.notified().await;
+            let bytes = self.room.bytes.swap(0, Ordering::AcqRel);
+            self.send(Input::Room { connection, bytes }).await?;
         }
-        let waited = || metrics.limited.with_label_values(&["big-messages"]).get();
-        // As large as may be without being big.
-        parse(vec![b' '; BIG].into(), &big).await.unwrap();
-        assert_eq!(waited(), 0);
-        let next = parse(vec![b' '; BIG + 1].into(), &big);
-        tokio::pin!(next);
-        assert!(next.as_mut().now_or_never().is_none());
-        assert_eq!(waited(), 1);
-        places.pop();
-        next.await.unwrap();
+    }
+
+    async fn forward_messages(&self, mut inbound: mpsc::Receiver<Inbound>) -> Result<(), Close> {
+        let connection = self.connection;
+        let forward = |message, bytes| {
+            self.send(Input::Message {
+                connection,
+                message,
+                bytes,
+            })
+        };
+        // Since the last barrier.
+        let mut excess = 0;
+        while let Some(next) = inbound.recv().await {
+            let Inbound::Message(bytes) = next else {
+                forward(PeerMessage::Oversized, 0).await?;
+                continue;
+            };
+            let length = bytes.len();
+            // Boxed to keep idle connections small.
+            let parsing = Box::pin(self.parser.parse(self.from, bytes, &self.disconnected));
+            let parsed = match parsing.await {
+                Ok(parsed) => parsed,
+                Err(ParseError::Disconnected) => break,
+                Err(ParseError::Panicked) => return Err(Close::InternalError),
+                Err(ParseError::TooLarge) => {
+                    forward(PeerMessage::Oversized, 0).await?;
+                    return Err(Close::TooBig);
+                }
+            };
+            forward(parsed.message, length).await?;
+            excess += parsed.excess;
+            if excess > UNRESERVED_BYTES {
+                let (sender, passed) = oneshot::channel();
+                let barrier = Barrier {
+                    _reservation: parsed.reservation,
+                    _passed: sender,
+                };
+                self.send(Input::Barrier(connection, barrier)).await?;
+                tokio::select! {
+                    _ = passed => excess = 0,
+                    () = self.disconnected.cancelled() => break,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&self, input: Input) -> Result<(), Close> {
+        self.space
+            .send(input)
+            .await
+            .map_err(|_| Close::InternalError)
     }
 }

@@ -1,8 +1,5 @@
-//! What waits for the threads that check signatures, and what goes next: turns go round by
-//! lane, in a lane by space, in a space by account or address, and in one of these by peer.
-//!
-//! So whoever asks for little is served at once, however much another asks for, and whoever
-//! is alone gets everything. Nothing here waits, and there is no clock: [`Turns`] decides.
+//! Hierarchical fair queueing by cost: across lanes, then spaces, then accounts or addresses, then
+//! peers. A light user is served promptly, and a sole user gets all the capacity.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -16,6 +13,18 @@ pub(crate) struct Submitter {
     pub(crate) space: ContentId,
     pub(crate) party: Party,
     pub(crate) peer: PeerId,
+}
+
+impl Submitter {
+    /// The host's own background work for `space`.
+    pub(crate) fn host(space: ContentId) -> Submitter {
+        Submitter {
+            lane: Lane::Bulk,
+            space,
+            party: Party::HOST,
+            peer: PeerId::BUCKET,
+        }
+    }
 }
 
 /// Things that wait, each with its cost, in any unit; at least 1 is counted.

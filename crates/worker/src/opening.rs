@@ -130,7 +130,7 @@ impl Lobby {
                 |input| !matches!(input, Input::Join(proven) if proven.connection == connection),
             ),
             // Of connections that were let go.
-            Input::Message { .. } | Input::Room { .. } => {}
+            Input::Message { .. } | Input::Barrier(..) | Input::Room { .. } => {}
         }
     }
 

@@ -12,8 +12,9 @@ use minca_sync::close::Close;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use crate::connection::{Connection, Parsers, Proven};
+use crate::connection::{Connection, Proven};
 use crate::opening;
+use crate::parser::Parser;
 use crate::shared::Shared;
 use crate::space::{self, Input, LetGo};
 
@@ -47,13 +48,17 @@ pub(crate) struct Router {
     spaces: HashMap<ContentId, mpsc::Sender<Input>>,
     tasks: JoinSet<EndedTask>,
     connections: HashMap<ConnectionId, Connection>,
-    parsers: Arc<Parsers>,
+    parser: Arc<Parser>,
 }
 
 impl Router {
     pub(crate) fn new(shared: Arc<Shared>, to_front: LinkSender<ToFront>) -> Router {
         Router {
-            parsers: Arc::new(Parsers::new(Arc::clone(&shared.yielding), &shared.metrics)),
+            parser: Arc::new(Parser::new(
+                Arc::clone(&shared.pool),
+                &shared.config,
+                &shared.metrics,
+            )),
             shared,
             to_front,
             spaces: HashMap::new(),
@@ -106,10 +111,10 @@ impl Router {
                     read_key,
                     address,
                 };
-                let space = self.task_of(space);
+                let task = self.task_of(space);
                 let to_front = self.to_front.clone();
                 let connected =
-                    Connection::start(proven, space, to_front, Arc::clone(&self.parsers));
+                    Connection::start(proven, space, task, to_front, Arc::clone(&self.parser));
                 self.connections.insert(connection, connected);
             }
             ToWorker::Message { connection, bytes } => {

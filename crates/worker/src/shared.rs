@@ -14,6 +14,8 @@ use tokio::time::Instant;
 use crate::address_work::AddressWork;
 use crate::committer::Committer;
 use crate::config::WorkerConfig;
+use crate::cpu_pool::CpuPool;
+use crate::fair_semaphore::FairSemaphore;
 use crate::files::{FileRoom, SmallFiles};
 use crate::hosting::{Carrying, OpenSpaces};
 use crate::jobs::{Queues, SpaceLocks};
@@ -21,11 +23,8 @@ use crate::lease::Leases;
 use crate::memory::SpaceMemory;
 use crate::metrics::WorkerMetrics;
 use crate::pause::Pause;
-use crate::read_places::ReadPlaces;
 use crate::router::Order;
-use crate::verify_pool::VerifyPool;
 use crate::who::NoteChecks;
-use crate::yielding::YieldingThreads;
 
 /// Shared by all tasks of a worker; none of it is written to but through itself.
 pub(crate) struct Shared {
@@ -36,13 +35,9 @@ pub(crate) struct Shared {
     pub(crate) bucket: Bucket,
     pub(crate) retention: Arc<RetentionClock>,
     pub(crate) committer: Committer,
-    pub(crate) pool: VerifyPool,
-    /// Where long messages are parsed.
-    pub(crate) yielding: Arc<YieldingThreads>,
+    pub(crate) pool: Arc<CpuPool>,
     pub(crate) notes: NoteChecks,
-    pub(crate) bulk_reads: ReadPlaces,
-    /// Where bytes of files become messages.
-    pub(crate) file_messages: ReadPlaces,
+    pub(crate) bulk_reads: FairSemaphore,
     pub(crate) by_address: AddressWork,
     /// The leases of the moment.
     pub(crate) held: watch::Receiver<Leases>,

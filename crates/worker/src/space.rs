@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Duration, Instant};
 
 use crate::budget::Taken;
-use crate::connection::Proven;
+use crate::connection::{Barrier, Proven};
 use crate::lease::{self, Leases};
 use crate::memory::{Share, Told};
 use crate::metrics::WorkerMetrics;
@@ -70,6 +70,8 @@ pub(crate) enum Input {
         message: PeerMessage,
         bytes: usize,
     },
+    /// To be dropped once its earlier messages are handled.
+    Barrier(ConnectionId, Barrier),
     /// Its socket took so many bytes.
     Room {
         connection: ConnectionId,
@@ -145,6 +147,7 @@ pub(crate) struct SpaceTask {
     from_bucket: FromBucket,
     /// Told when the space is back from the bucket; dropped where that failed.
     to_tell: Vec<oneshot::Sender<()>>,
+    barriers: Vec<(PeerId, Barrier)>,
     filing: Filing,
     stall: StallGauge,
     /// When a peer last came or said something.
@@ -214,6 +217,7 @@ impl SpaceTask {
             idle_since: (!is_lost).then(Instant::now),
             from_bucket,
             to_tell: Vec::new(),
+            barriers: Vec::new(),
             filing: Filing::default(),
         })
     }
@@ -238,6 +242,8 @@ impl SpaceTask {
         }
         let mut just_ticked = false;
         loop {
+            self.barriers
+                .retain(|(peer, _)| self.engine.has_pending_messages(*peer));
             let wake = self.wake_at();
             // However much comes, what is due is not put off; and what is still due
             // after that does not keep out what comes.
@@ -406,6 +412,10 @@ impl SpaceTask {
                 message,
                 bytes,
             }),
+            Input::Barrier(connection, barrier) => {
+                self.barriers.push((peer_of(connection), barrier));
+                None
+            }
             Input::Room { connection, bytes } => Some(Event::Room {
                 peer: peer_of(connection),
                 bytes,

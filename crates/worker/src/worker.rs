@@ -16,6 +16,8 @@ use tokio::time::Instant;
 use crate::address_work::AddressWork;
 use crate::committer::Committer;
 use crate::config::WorkerConfig;
+use crate::cpu_pool::CpuPool;
+use crate::fair_semaphore::FairSemaphore;
 use crate::files::{FileRoom, SmallFiles};
 use crate::hosting::{Carrying, Hosting, OpenSpaces, let_go_changed};
 use crate::jobs::{FlushQueue, Jobs, Queues, SpaceLocks, flush_all, scan_on_lease_change};
@@ -24,15 +26,12 @@ use crate::memory::SpaceMemory;
 use crate::metrics::WorkerMetrics;
 use crate::outage::StoreLog;
 use crate::pause::Pause;
-use crate::read_places::ReadPlaces;
 use crate::router::{Order, Router};
 use crate::shared::Shared;
 use crate::space::LetGo;
 use crate::system::seconds_since_1970;
-use crate::verify_pool::VerifyPool;
 use crate::watched::Heard;
 use crate::who::NoteChecks;
-use crate::yielding::YieldingThreads;
 
 /// Orders that may wait for the router.
 const ORDERS_WAITING: usize = 16;
@@ -134,7 +133,7 @@ impl Worker {
         );
         let (keeper, held) = keeper.await?;
         let (stop_leases, leases_stop) = watch::channel(false);
-        let pool = VerifyPool::start(config.verify_threads)?;
+        let pool = Arc::new(CpuPool::start(config.verify_threads)?);
         let due = Arc::new(FlushQueue::new(FlushPolicy {
             after: config.flush_after,
             bytes: config.segment_bytes as u64,
@@ -146,8 +145,7 @@ impl Worker {
             memory,
             queues: Queues::new(due),
             space_locks: SpaceLocks::default(),
-            bulk_reads: ReadPlaces::new(config.bulk_reads_at_once),
-            file_messages: ReadPlaces::new(config.bulk_reads_at_once),
+            bulk_reads: FairSemaphore::new(config.max_concurrent_bulk_reads),
             by_address: AddressWork::new(config.work_per_address),
             file_room: FileRoom::new(config.file_memory),
             small_files: SmallFiles::new(config.small_files),
@@ -159,7 +157,6 @@ impl Worker {
             retention,
             committer,
             pool,
-            yielding: Arc::new(YieldingThreads::start()?),
             notes: NoteChecks::default(),
             held,
             metrics,

@@ -95,7 +95,7 @@ impl Attack {
             Attack::Waiting => waiting(space, device),
             Attack::Large => {
                 let message = write_sync(&from, |out| {
-                    out.extend_from_slice(br#"{"v":8,"type":"versions","versions":[[0"#);
+                    out.extend_from_slice(br#"{"v":8,"type":"versions","versions":[{"a":[[0"#);
                     for count in 1.. {
                         if out.len() > MAX_MESSAGE_BYTES - 1_000 {
                             break;
@@ -107,7 +107,7 @@ impl Attack {
                         };
                         out.extend_from_slice(next);
                     }
-                    out.extend_from_slice(b"]]}");
+                    out.extend_from_slice(b"]]}]}");
                 });
                 vec![message]
             }

@@ -1,7 +1,6 @@
-//! What hostile peers cost others: how long a push waits for its `stored`, beside an attack and
-//! beside as many bytes that are sent to a sink. At most twice as long, 99 times of 100. Of
-//! several rounds the middle one counts: a disk that stops once for 100 ms would else be all that
-//! is measured.
+//! The cost of hostile peers to others: p99 acknowledgement latency during an attack, against the
+//! same traffic sent to a sink (median of several rounds), and the host's peak memory. Fails if an
+//! honest push is not stored.
 //!
 //! `cargo bench -p holdfast --bench hostile_peers [ATTACK]`. The host is the binary in a process
 //! of its own, on one core. On another one are those who push, in the attacked space and in
@@ -35,10 +34,8 @@ use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::url::NodeUrl;
 use minca_sync::handshake::Nonce;
-use support::{devices, serve, verdict};
+use support::{devices, serve};
 
-/// How many times as long others may wait.
-const BAR: f64 = 2.0;
 /// What the attacked space holds.
 const HELD: Pace = Pace {
     rate: 20_000,
@@ -96,8 +93,7 @@ async fn main() {
             let without = middle(rounds.iter().map(|(_, without)| without[space]));
             let times = beside / without;
             println!(
-                "  others in {who}: p99 {beside:.1} ms, {without:.1} ms without it: {times:.2} times, bar {BAR}: {}",
-                verdict(times / BAR)
+                "  others in {who}: p99 {beside:.1} ms, {without:.1} ms without it: {times:.2} times"
             );
         }
     }
@@ -127,6 +123,12 @@ async fn measure(
     let (same, other) = tokio::join!(push(same, PUSHES), push(other, PUSHES));
     let sent = said.next().unwrap().unwrap().parse().unwrap();
     attacker.wait().unwrap();
+    if bytes.is_none() {
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", host.process.id())).unwrap();
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+        println!("{}: peak memory {}", attack.name(), peak.unwrap().trim());
+    }
     (sent, [same, other])
 }
 

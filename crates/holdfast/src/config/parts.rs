@@ -36,6 +36,8 @@ impl Config {
             lease: seconds(self.lease_seconds),
             // The others are for reading, for leases and for the bucket's task.
             commits_at_once: count((self.store.connections / 4).max(1)),
+            max_concurrent_bulk_reads: count(self.store.connections / 4),
+            parse_memory: count(self.limits.message_memory_bytes),
             flush_after: seconds(self.bucket.flush_after_seconds),
             segment_bytes: count(self.bucket.segment_bytes),
             pull_every: match self.bucket.pull_seconds() {

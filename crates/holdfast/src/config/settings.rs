@@ -99,7 +99,7 @@ pub struct Config {
     )]
     pub lease_seconds: u32,
 
-    /// Threads that check signatures, and as many again for uploads [default: one for each core]
+    /// Threads that verify signatures and parse messages [default: one for each core]
     #[arg(id = "verify-threads", long = "verify-threads", value_name = "THREADS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) verify_threads: Option<u32>,

@@ -11,7 +11,7 @@ mod write;
 
 pub use object::Object;
 pub use read::{
-    GREATEST_DEPTH, MESSAGE_DEPTH, MOST_AT_ONCE, ReadError, ReadErrorKind, read, read_in_steps,
+    GREATEST_DEPTH, MESSAGE_DEPTH, MOST_AT_ONCE, ReadError, ReadErrorKind, count_values, read,
 };
 pub use text::Text;
 pub use value::{GREATEST_WHOLE_NUMBER, Value};

@@ -18,9 +18,6 @@ pub const GREATEST_DEPTH: usize = 1024;
 /// It bounds the largest single allocation, and exceeds what the largest version can hold.
 pub const MOST_AT_ONCE: usize = 1 << 23;
 
-/// Bytes between two steps of [`read_in_steps`]: some tens of microseconds.
-const STEP: usize = 4 << 10;
-
 /// Why a text is no JSON of this protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{kind} (at byte {at})")]
@@ -76,19 +73,6 @@ pub enum ReadErrorKind {
 /// value up to 16 bytes, and while reading up to 48, for each byte of a text made to be so, such as
 /// `[0,0,0…]`. Messages as members write them take 2 to 4. Whoever reads many at once counts that.
 pub fn read(text: &[u8], max_depth: usize) -> Result<Value, ReadError> {
-    read_in_steps(text, max_depth, || {})
-}
-
-/// [`read`], which calls `between_steps` every few thousand bytes, so that whoever reads a long
-/// text can let others go first. A string is one step, however long.
-///
-/// # Errors
-/// As [`read`].
-pub fn read_in_steps(
-    text: &[u8],
-    max_depth: usize,
-    mut between_steps: impl FnMut(),
-) -> Result<Value, ReadError> {
     let text = std::str::from_utf8(text).map_err(|error| ReadError {
         kind: ReadErrorKind::NotUtf8,
         at: error.valid_up_to(),
@@ -102,7 +86,32 @@ pub fn read_in_steps(
         elements: Vec::new(),
         members: Vec::new(),
     };
-    reader.read(&mut between_steps)
+    reader.read()
+}
+
+/// An upper bound on the values and member names that [`read`] builds from `text`, valid or not.
+/// Allocates nothing.
+pub fn count_values(text: &[u8]) -> usize {
+    let (mut count, mut at) = (1, 0);
+    while let Some(byte) = text.get(at) {
+        at += 1;
+        match byte {
+            b',' | b':' | b'[' | b'{' => count += 1,
+            b'"' => loop {
+                let rest = text.get(at..).unwrap_or_default();
+                let Some(offset) = memchr::memchr2(b'"', b'\\', rest) else {
+                    return count;
+                };
+                at += offset + 1;
+                if rest[offset] == b'"' {
+                    break;
+                }
+                at += 1;
+            },
+            _ => {}
+        }
+    }
+    count
 }
 
 struct Reader<'a> {
@@ -132,15 +141,10 @@ enum Next {
 }
 
 impl<'a> Reader<'a> {
-    fn read(mut self, between_steps: &mut dyn FnMut()) -> Result<Value, ReadError> {
+    fn read(mut self) -> Result<Value, ReadError> {
         self.skip_space();
         let mut next = Next::Value;
-        let mut end_of_step = STEP;
         loop {
-            if self.at >= end_of_step {
-                end_of_step = self.at + STEP;
-                between_steps();
-            }
             next = match next {
                 Next::Value => self.begin_value()?,
                 Next::Done(value) => match self.open.pop() {

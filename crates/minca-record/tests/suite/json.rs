@@ -241,13 +241,17 @@ fn open_arrays_are_bounded_above_what_a_version_can_hold() {
 }
 
 #[test]
-fn a_long_text_is_read_in_steps_to_the_same_value() {
-    let text = format!("[{}0]", "[0,0],".repeat(20_000));
-    let mut steps = 0;
-    let value = json::read_in_steps(text.as_bytes(), json::MESSAGE_DEPTH, || steps += 1);
-    assert_eq!(value, json::read(text.as_bytes(), json::MESSAGE_DEPTH));
-    // Every few thousand bytes of some hundred thousand.
-    assert!((10..100).contains(&steps), "{steps}");
+fn values_are_counted_outside_strings_only() {
+    for (text, count) in [
+        ("0", 1),
+        (r#"{"a":[0,0]}"#, 5),
+        (r#"["[,:{"]"#, 2),
+        (r#"["\",",0]"#, 3),
+        (r#"["\\",0,0]"#, 4),
+        (r#"[0,"\"#, 3),
+    ] {
+        assert_eq!(json::count_values(text.as_bytes()), count, "{text}");
+    }
 }
 
 #[test]

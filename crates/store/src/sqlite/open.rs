@@ -24,7 +24,7 @@ pub const LOCK_FILE: &str = "holdfast.lock";
 pub const DATABASE_FILE: &str = "holdfast.sqlite";
 
 /// Connections that read beside the one that writes.
-const READERS: u32 = 4;
+const READERS: u32 = 8;
 /// How long a statement waits for a lock. Nothing of ours holds one against
 /// another for long; a backup tool that copies the file may.
 pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,7 +7,6 @@
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Instant;
 
 use bucket::{BucketError, FilePlace};
 use bytes::{Bytes, BytesMut};
@@ -18,6 +17,7 @@ use minca_sync::message::{Asked, MAX_FILE_BYTES, Part, WantFile};
 use store::KeptFile;
 
 use super::small::{SmallFiles, read_small};
+use crate::cpu_pool::cost_of_bytes;
 use crate::fair_queue::Submitter;
 use crate::shared::Shared;
 
@@ -221,21 +221,18 @@ impl FileReader {
         }
     }
 
-    /// Messages of some bytes of a part, once it is their turn. In a task of its own: no place is to
-    /// wait until the space's task has time for it. `None` where that panicked.
+    /// Encodes `bytes` of a part as frames. `None` if that panics.
     async fn messages(&mut self, part: Part, at: u64, bytes: Bytes) -> Option<Vec<FileFrame>> {
-        let (shared, from) = (Arc::clone(&self.shared), self.from);
-        let want = self.want.clone();
-        let making = async move {
-            let place = shared.file_messages.take(from, bytes.len()).await;
-            let served = shared.metrics.file_bytes.with_label_values(&["served"]);
-            served.inc_by(bytes.len() as u64);
-            let began = Instant::now();
-            let messages = file_frames(&shared.node, &want, part, at, &bytes);
-            place.rest(began.elapsed());
-            messages
-        };
-        tokio::spawn(making).await.ok()
+        let (node, want) = (self.shared.node, self.want.clone());
+        let served = self
+            .shared
+            .metrics
+            .file_bytes
+            .with_label_values(&["served"]);
+        served.inc_by(bytes.len() as u64);
+        let cost = cost_of_bytes(bytes.len());
+        let encode = move || file_frames(&node, &want, part, at, &bytes);
+        self.shared.pool.run(self.from, cost, encode).await
     }
 
     fn place(&self, file: &KeptFile) -> FilePlace {

@@ -17,6 +17,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use store::{AskedSpace, ChangedPass, Lease, NewSpace, StoreError};
 use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
 
 use super::Carrying;
 use super::detaching::detach_closed;
@@ -144,7 +145,7 @@ impl PassReader {
     ) -> Result<IsDone, StoreError> {
         let carry_space = reading.carry_space;
         let open = move || OpenedCarrySpace::open(carry_space, &opened, readers);
-        let Some(Some(mut opened)) = self.shared.yielding.compute(open).await else {
+        let Ok(Some(mut opened)) = spawn_blocking(open).await else {
             tracing::error!("a carry space can't be read, and so what it asks for isn't held");
             return Ok(false);
         };
@@ -162,7 +163,7 @@ impl PassReader {
                 let read: Vec<(ContentId, Says)> = read.collect();
                 (read, opened)
             };
-            let Some((read, back)) = self.shared.yielding.compute(read).await else {
+            let Ok((read, back)) = spawn_blocking(read).await else {
                 return Ok(false);
             };
             opened = back;
@@ -262,7 +263,7 @@ impl PassReader {
             return Some(Arc::clone(readers));
         }
         let make = move || (readers(&attached), attached);
-        let (readers, attached) = self.shared.yielding.compute(make).await?;
+        let (readers, attached) = spawn_blocking(make).await.ok()?;
         if cache.len() >= READERS_PER_STRIPE {
             cache.clear();
         }

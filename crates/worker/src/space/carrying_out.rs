@@ -2,7 +2,6 @@
 //! messages over the link.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use engine::rows::StoredVersion;
 use engine::{Effect, Event, Lane, PeerId, StoreFailure, Vetter};
@@ -16,7 +15,7 @@ use crate::committer::failure_of;
 use crate::fair_queue::Submitter;
 use crate::hosting::{apply_passes_with_retry, may_change_passes};
 use crate::shared::Shared;
-use crate::verify_pool::{Check, Outcomes};
+use crate::verify::{Check, Outcomes, verify};
 
 impl SpaceTask {
     pub(super) async fn carry_out(&mut self, effect: Effect) -> Next {
@@ -45,19 +44,13 @@ impl SpaceTask {
                     false => Vetter::vet,
                 };
                 self.under_way.push(Box::pin(async move {
-                    let outcomes = shared.pool.check(check, from, versions, micros);
+                    let outcomes = verify(&shared.pool, check, from, versions, micros);
                     let outcomes = outcomes.await;
-                    let outcomes = outcomes.unwrap_or_else(|_| {
+                    let outcomes = outcomes.unwrap_or_else(|| {
                         tracing::error!(count, "versions could not be checked and are dropped");
                         Outcomes::default()
                     });
                     let Outcomes { of_versions, notes } = outcomes;
-                    let is_written =
-                        peer != PeerId::BUCKET && of_versions.iter().any(Result::is_ok);
-                    if is_written && lane != Lane::Bulk {
-                        shared.bulk_reads.somebody_writes();
-                        shared.file_messages.somebody_writes();
-                    }
                     Event::Verified {
                         job,
                         outcomes: of_versions,
@@ -218,8 +211,7 @@ impl SpaceTask {
     }
 }
 
-/// Reads versions for whoever lacks them, once it is their turn. In a task of its own: no place is to
-/// wait until the space's task has time for it.
+/// Reads versions for a peer under a permit. Spawned, so that a busy space cannot hold the permit idle.
 async fn read_in_turn(
     shared: Arc<Shared>,
     from: Submitter,
@@ -227,13 +219,9 @@ async fn read_in_turn(
     max_bytes: usize,
 ) -> Result<Vec<StoredVersion>, StoreFailure> {
     let reading = async move {
-        let place = shared.bulk_reads.take(from, ids.len()).await;
+        let _permit = shared.bulk_reads.acquire(from, ids.len()).await;
         let versions = shared.store.versions(&from.space, &ids, max_bytes).await;
-        let versions = versions.map_err(|error| failure_of(&error))?;
-        let bytes = versions.iter().map(StoredVersion::stored_bytes).sum();
-        let took = shared.config.engine.micros_to_serve(versions.len(), bytes);
-        place.rest(Duration::from_micros(took));
-        Ok(versions)
+        versions.map_err(|error| failure_of(&error))
     };
     let read = tokio::spawn(reading).await;
     read.unwrap_or(Err(StoreFailure::Unavailable))

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use engine::rows::StoredVersion;
-use engine::{FileEffect, FileEvent, JobId, Lane, Party, PeerId};
+use engine::{FileEffect, FileEvent, JobId, Lane};
 use futures::future::BoxFuture;
 use minca_record::content_id::ContentId;
 use store::{Lease, StoreError};
@@ -192,13 +192,7 @@ async fn withheld(
     if ids.is_empty() {
         return Ok(Vec::new());
     }
-    // As what peers ask for: whoever writes has the rest of the store.
-    let from = Submitter {
-        lane: Lane::Bulk,
-        space: *space,
-        party: Party::HOST,
-        peer: PeerId::BUCKET,
-    };
-    let _place = shared.bulk_reads.take(from, ids.len()).await;
+    let from = Submitter::host(*space);
+    let _permit = shared.bulk_reads.acquire(from, ids.len()).await;
     shared.store.versions(space, &ids, max_bytes).await
 }

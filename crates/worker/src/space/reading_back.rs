@@ -27,6 +27,8 @@ use tokio::time::{Duration, Instant};
 use super::from_bucket::{Feed, Kept, News};
 use super::{Input, Next, SpaceTask, say, sleep_until};
 use crate::connection::Proven;
+use crate::cpu_pool::cost_of_bytes;
+use crate::fair_queue::Submitter;
 use crate::system::seconds_since_1970;
 
 /// Whoever wants in while the access history takes longer is told to dial again (08 §15).
@@ -250,6 +252,7 @@ async fn read_one(feed: &Feed, segment: &ListedSegment, part: Part) -> Result<Re
         .bucket
         .get_segment(space, &segment.writer, &segment.name);
     let bytes = read.await?;
+    let cost = cost_of_bytes(bytes.len());
     let parse = move || {
         let mut versions = parse_segment(&bytes).ok_or(BucketError::BadSegment)?;
         let count = versions.len();
@@ -259,14 +262,8 @@ async fn read_one(feed: &Feed, segment: &ListedSegment, part: Part) -> Result<Re
         let is_all = versions.len() == count;
         Ok(Read { versions, is_all })
     };
-    match part {
-        // Somebody may wait for it.
-        Part::Access => parse(),
-        Part::All => {
-            let parsed = shared.yielding.compute(parse).await;
-            parsed.ok_or(BucketError::BadSegment)?
-        }
-    }
+    let parsed = shared.pool.run(Submitter::host(*space), cost, parse);
+    parsed.await.ok_or(BucketError::BadSegment)?
 }
 
 impl SpaceTask {
@@ -343,7 +340,10 @@ impl SpaceTask {
                     let _ = done.send(());
                     next = Next::End;
                 }
-                Input::Message { .. } | Input::Room { .. } | Input::Leave { .. } => {}
+                Input::Message { .. }
+                | Input::Barrier(..)
+                | Input::Room { .. }
+                | Input::Leave { .. } => {}
             }
         }
         next

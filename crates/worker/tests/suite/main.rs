@@ -8,6 +8,7 @@
 
 mod at_rest;
 mod behind;
+mod dense_messages;
 mod files;
 mod hosting;
 mod job_isolation;

@@ -427,7 +427,7 @@ async fn peers_whose_spaces_lease_is_not_renewed_for_long_are_to_dial_again() {
 #[tokio::test]
 async fn versions_are_read_for_few_at_a_time_and_who_writes_does_not_wait_for_that() {
     let config = WorkerConfig {
-        bulk_reads_at_once: 1,
+        max_concurrent_bulk_reads: 1,
         ..quick()
     };
     let (mut host, space, mut pen) = running(config).await;
