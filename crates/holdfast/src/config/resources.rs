@@ -212,7 +212,8 @@ impl Loaded {
     fn fit_descriptors(&mut self, limit: u64) -> Result<LimitReport, TooFewDescriptors> {
         let for_bucket = (limit / 8).min(1_024);
         let for_postgres = match self.config.uses_postgres() {
-            true => self.config.store.connections.into(),
+            // A TLS connection is relayed through a socket pair.
+            true => 3 * u64::from(self.config.store.connections),
             false => 0,
         };
         let reserve = BASE_DESCRIPTORS + for_bucket + for_postgres;
@@ -361,10 +362,10 @@ mod tests {
         let flags = [
             "--limits-sockets=700",
             "--store-url=postgres://db",
-            "--store-connections=200",
+            "--store-connections=60",
         ];
         let (config, problems) = fit(&flags, 65_536, 1_024, 2);
-        assert_eq!(config.limits.sockets + config.limits.http_connections, 600);
+        assert_eq!(config.limits.sockets + config.limits.http_connections, 620);
         assert!(problems.contains("lowered from 700"));
         assert!(fit(&flags, 65_536, 256, 2).1.contains("too low to serve"));
     }
