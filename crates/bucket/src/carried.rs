@@ -147,7 +147,7 @@ pub async fn list_space(
                 bucket.delete_carried(&row.space).await?;
                 bucket.deletions().record(DeletionKind::SpaceIndex, 1);
             }
-            // It may have a later revision. Purging the space removes it.
+            // It may have a later revision.
             Err(BucketError::BadDocument(cause)) => {
                 tracing::warn!(cause, "keeping an unreadable document in host/carried/");
             }

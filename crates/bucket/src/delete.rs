@@ -10,6 +10,7 @@ use store::{Lease, SegmentKey, Store, StoreError};
 
 use crate::bucket::Bucket;
 use crate::deletion_log::DeletionKind;
+use crate::error::BucketError;
 use crate::files::{FilePlace, delete_dropped_files};
 use crate::flush::{FlushError, own_writers};
 
@@ -32,6 +33,11 @@ pub async fn delete_space(
     match store.begin_deleting(lease, space).await {
         Ok(true) => {}
         Ok(false) | Err(StoreError::NotHeld) => return Ok(false),
+        Err(error) => return Err(error.into()),
+    }
+    // After a database rollback, an unreadable document may say that the space is hosted again.
+    match bucket.get_carried(space).await {
+        Ok(_) | Err(BucketError::NotFound) => {}
         Err(error) => return Err(error.into()),
     }
     let own = own_writers(store, bucket, space, now).await?;

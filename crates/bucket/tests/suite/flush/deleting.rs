@@ -1,5 +1,6 @@
 //! Deleting a space: nothing of the host's own is left, wherever it was cut short.
 
+use object_store::ObjectStoreExt;
 use store::{Store, StoreError};
 
 use super::faults::When;
@@ -83,7 +84,20 @@ async fn a_space_that_is_held_again_since_its_deletion_was_asked_for_loses_nothi
     assert_eq!(host.all_keys().await, before);
 }
 
+async fn an_unreadable_index_document_blocks_the_deletion(backend: Backend) {
+    let (host, _) = host_that_holds_no_more(backend).await;
+    let before = host.all_keys().await;
+    let key = before.iter().find(|key| key.contains("host/carried/"));
+    let key = key.unwrap().as_str().into();
+    host.objects.put(&key, "damaged".into()).await.unwrap();
+    assert!(host.delete().await.is_err());
+    assert_eq!(host.all_keys().await, before);
+    host.objects.delete(&key).await.unwrap();
+    assert!(host.delete().await.unwrap());
+}
+
 on_every_backend!(
+    an_unreadable_index_document_blocks_the_deletion,
     a_deletion_that_ends_at_any_step_is_finished_by_the_next,
     a_space_that_is_held_again_since_its_deletion_was_asked_for_loses_nothing,
 );

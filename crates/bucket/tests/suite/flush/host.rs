@@ -40,7 +40,7 @@ pub(crate) struct Host {
     folder: tempfile::TempDir,
     pub(crate) faults: Arc<Faults>,
     pub(crate) store: FaultyStore,
-    objects: Arc<dyn Objects>,
+    pub(crate) objects: Arc<dyn Objects>,
     /// Where the bucket is a server's of this host's own, that.
     _server: Option<S3Server>,
     pub(crate) bucket: Bucket,
