@@ -65,10 +65,24 @@ impl Checkpointer {
     }
 
     async fn write(&self, bucket: &Bucket) -> Result<(), FlushError> {
+        // The lost commits may all have been those of a process that died with the database. Compare
+        // before incrementing: failed attempts must not let a stale counter catch up.
+        let mut compared = None;
+        if self.is_shared {
+            let next = self.store.watermark().await?.checkpoint + 1;
+            if bucket.read_slot(next % SLOTS).await? >= Some(next) {
+                let status = bucket.checkpoint_status(&*self.store).await?;
+                if status.needs_recovery() {
+                    status.begin_recovery(&*self.store).await?;
+                    self.store.check_counters().await?;
+                }
+            }
+            compared = Some(next);
+        }
         let checkpoint = self.store.advance_checkpoint().await?;
         let slot = checkpoint % SLOTS;
-        // The lost commits may all have been those of a process that died with the database.
-        if self.is_shared
+        // The counter moved since the comparison.
+        if compared.is_some_and(|compared| compared != checkpoint)
             && let Some(found) = bucket.read_slot(slot).await?
             && found >= checkpoint
         {

@@ -49,6 +49,14 @@ async fn checkpoints_are_coalesced_and_stop_every_process_after_a_rollback() {
     eventually!(store.check_counters().await.is_ok());
     let segments = plain.list_segments(&space).await.unwrap();
     let keys: Vec<_> = segments.iter().map(Into::into).collect();
+    // Attempts during a bucket outage must not hide the rollback. A symlink loop fails every request.
+    let (slots, moved) = (folder.path().join("host"), folder.path().join("moved"));
+    std::fs::rename(&slots, &moved).unwrap();
+    std::os::unix::fs::symlink(&slots, &slots).unwrap();
+    assert!(survivor.delete_segments(&space, &keys).await.is_err());
+    assert_eq!(store.watermark().await.unwrap().checkpoint, 4);
+    std::fs::remove_file(&slots).unwrap();
+    std::fs::rename(&moved, &slots).unwrap();
     for bucket in [&survivor, &writer] {
         let deleted = bucket.delete_segments(&space, &keys).await;
         assert!(matches!(deleted, Err(BucketError::Checkpoint(_))));
