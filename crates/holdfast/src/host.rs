@@ -128,7 +128,9 @@ impl Host {
     /// # Errors
     /// [`HostError`].
     pub async fn start(config: &Config, link: LinkKind) -> Result<Host, HostError> {
-        Host::start_with(config, ProcessState::new(link)?).await
+        // A standby spends its life in start-up, and must survive a database failover.
+        let should_retry = |error: &HostError| config.uses_postgres() && error.is_store_outage();
+        Host::start_with_retry(config, ProcessState::new(link)?, should_retry).await
     }
 
     async fn start_with(config: &Config, process: ProcessState) -> Result<Host, HostError> {

@@ -59,6 +59,8 @@ pub(crate) enum Purpose {
     Serve,
     /// Accepts an empty database.
     Restore,
+    /// Accepts an empty database as a rolled-back copy, so that the original can still return.
+    Restart,
     /// Accepts an empty database or an empty bucket.
     Verify,
 }
@@ -171,8 +173,11 @@ pub(crate) async fn claim(
     }
     let (store, did) = (database.store(), key.did().to_string());
     if !found.is_claimed() {
-        let fresh = hex::encode(&random::<16>()?);
-        let id = store.keep_host_fact(DATABASE_ID_FACT, &fresh).await?;
+        let id = match &found.record {
+            Some(record) if purpose == Purpose::Restart => record.database.clone(),
+            _ => hex::encode(&random::<16>()?),
+        };
+        let id = store.keep_host_fact(DATABASE_ID_FACT, &id).await?;
         let record = json!({ "v": 1, "store": config.store_kind(), "database": id, "host": did });
         bucket.put_owner(record.to_string()).await?;
     }

@@ -9,7 +9,8 @@ use std::time::Duration;
 use backon::{ExponentialBuilder, Retryable};
 use bucket::{Bucket, FlushError};
 use prometheus::{IntCounter, Registry};
-use store::{Holder, Shard};
+use store::{Holder, Shard, StoreError};
+use worker::StartError;
 
 use super::{Host, HostError, LinkKind, random};
 use crate::config::Config;
@@ -18,6 +19,8 @@ use crate::ownership::Purpose;
 use crate::restore;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A hanging bucket must not stall the monitor.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(10);
 
 /// Why a running host cannot continue.
@@ -67,7 +70,7 @@ impl ProcessState {
     /// A running host may find its database rolled back to before its first use.
     pub(super) fn purpose(&self) -> Purpose {
         match self.is_restart {
-            true => Purpose::Restore,
+            true => Purpose::Restart,
             false => Purpose::Serve,
         }
     }
@@ -106,7 +109,8 @@ impl Host {
         loop {
             // Read first and reported last, because a rollback can also take the leases away.
             let broken = self.broken();
-            if let Err(error) = self.check_for_rollback(&mut owned_shards).await {
+            let check = self.check_for_rollback(&mut owned_shards);
+            if let Ok(Err(error)) = tokio::time::timeout(CHECK_TIMEOUT, check).await {
                 // The worker reports outages.
                 tracing::debug!(%error, "the rollback check failed");
             }
@@ -154,16 +158,42 @@ impl Host {
         process.is_restart = true;
         process.rollbacks.inc();
         self.stop().await;
+        let should_retry = |error: &HostError| !matches!(error, HostError::HostKey(_));
+        let host = Host::start_with_retry(&config, process, should_retry).await?;
+        tracing::info!("serving again after the database rollback");
+        Ok(host)
+    }
+
+    pub(super) async fn start_with_retry(
+        config: &Config,
+        process: ProcessState,
+        should_retry: impl Fn(&HostError) -> bool,
+    ) -> Result<Host, HostError> {
         let backoff = ExponentialBuilder::new()
             .with_jitter()
             .with_max_delay(MAX_RESTART_DELAY)
             .without_max_times();
-        let host = (|| Box::pin(Host::start_with(&config, process.clone())))
+        (|| Box::pin(Host::start_with(config, process.clone())))
             .retry(backoff)
-            .when(|error| !matches!(error, HostError::HostKey(_)))
-            .notify(|error, _| tracing::error!(%error, "the restart failed and will be retried"))
-            .await?;
-        tracing::info!("serving again after the database rollback");
-        Ok(host)
+            .when(should_retry)
+            .notify(|error, _| tracing::error!(%error, "start-up failed and will be retried"))
+            .await
+    }
+}
+
+impl HostError {
+    pub(super) fn is_store_outage(&self) -> bool {
+        let cause = match self {
+            HostError::Store(error) | HostError::Worker(StartError::Store(error)) => Some(error),
+            HostError::Recovery(error) => match error.downcast_ref() {
+                Some(FlushError::Store(error)) => Some(error),
+                _ => error.downcast_ref(),
+            },
+            _ => None,
+        };
+        matches!(
+            cause,
+            Some(StoreError::Unavailable(_) | StoreError::Aborted(_) | StoreError::Fenced)
+        )
     }
 }
