@@ -37,7 +37,8 @@ pub struct StoreConfig {
     pub(crate) url_file: String,
 
     /// Connections to Postgres open at a time: 2 to 1000. All processes of a
-    /// deployment together must stay below its `max_connections`
+    /// deployment together must stay below its `max_connections`. One in eight is reserved for
+    /// lease renewal
     #[arg(
         id = "store.connections",
         long = "store-connections",

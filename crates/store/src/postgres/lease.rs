@@ -236,7 +236,7 @@ fn next_term(
 }
 
 pub(super) async fn renew(pool: &Pool, lease: &Lease, lasts: Duration) -> Result<(), StoreError> {
-    let mut connection = pool.get().await?;
+    let mut connection = pool.get_for_lease().await?;
     let renewed = sqlx::query(
         "UPDATE leases SET renewed = DEFAULT, runs_out = clock_timestamp() + $4 * interval '1 millisecond'
          WHERE shard = $1 AND holder = $2 AND term = $3",

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use backon::{ExponentialBuilder, Retryable};
 use sqlx::{Connection, PgConnection};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use super::connect::{Connector, Session};
@@ -34,6 +34,8 @@ const LONGEST_IDLE: Duration = Duration::from_secs(600);
 const LONGEST_LIFE: Duration = Duration::from_secs(1_800);
 /// Before a server that lets nobody in is asked again; then twice as long each time.
 const FIRST_RETRY: Duration = Duration::from_millis(10);
+/// One connection in this many is reserved.
+const RESERVED_SHARE: u32 = 8;
 const EXHAUSTED: &str =
     "all connections to Postgres are busy; check the server's load, then raise `store.connections`";
 
@@ -47,6 +49,8 @@ pub(super) struct Pool {
     last_failure: parking_lot::Mutex<Option<(String, Instant)>>,
     /// A permit for each connection that may be in use.
     places: Semaphore,
+    /// Further permits for lease renewal only, so that jobs and peers cannot starve it.
+    reserved: Semaphore,
     connections: u32,
     /// Those that nobody uses, the last used last.
     idle: Mutex<Vec<Idle>>,
@@ -62,6 +66,7 @@ struct Idle {
 impl Pool {
     /// No connection yet.
     pub(super) fn new(options: &PostgresOptions) -> Pool {
+        let reserved = options.connections / RESERVED_SHARE;
         Pool {
             connector: options.connector.clone(),
             // The pooler was checked when the store was opened.
@@ -72,7 +77,8 @@ impl Pool {
             // A lease is asked for for a third of its time: why it wasn't given is known by then.
             retry_for: (options.lease / 5).clamp(ANSWERS_WITHIN, WAIT_FOR_CONNECTION),
             last_failure: parking_lot::Mutex::default(),
-            places: Semaphore::new(options.connections as usize),
+            places: Semaphore::new((options.connections - reserved) as usize),
+            reserved: Semaphore::new(reserved as usize),
             connections: options.connections,
             idle: Mutex::new(Vec::new()),
             detector: RollbackDetector::default(),
@@ -85,7 +91,26 @@ impl Pool {
 
     /// A connection that answers, or answered a moment ago.
     pub(super) async fn get(&self) -> Result<PoolConnection<'_>, StoreError> {
-        let place = timeout(WAIT_FOR_CONNECTION, self.places.acquire()).await;
+        self.checkout(self.places.acquire()).await
+    }
+
+    /// Like [`Pool::get`], but may use a reserved connection.
+    pub(super) async fn get_for_lease(&self) -> Result<PoolConnection<'_>, StoreError> {
+        let either = async {
+            tokio::select! {
+                biased;
+                permit = self.places.acquire() => permit,
+                permit = self.reserved.acquire() => permit,
+            }
+        };
+        self.checkout(either).await
+    }
+
+    async fn checkout<'a>(
+        &'a self,
+        permit: impl Future<Output = Result<SemaphorePermit<'a>, AcquireError>>,
+    ) -> Result<PoolConnection<'a>, StoreError> {
+        let place = timeout(WAIT_FOR_CONNECTION, permit).await;
         let place = place.map_err(|_| unavailable(EXHAUSTED))?;
         let place = place.map_err(|_| unavailable("the store is closed"))?;
         self.detector.ensure(true)?;
@@ -164,11 +189,13 @@ impl Pool {
 
     /// Waits until every connection is done with, and closes them. None is given afterwards.
     pub(super) async fn close(&self) {
+        let reserved = self.connections / RESERVED_SHARE;
         // It is closed already where that fails.
-        let Ok(_all) = self.places.acquire_many(self.connections).await else {
+        let Ok(_all) = self.places.acquire_many(self.connections - reserved).await else {
             return;
         };
         self.places.close();
+        let _reserved = self.reserved.acquire_many(reserved).await;
         let idle = std::mem::take(&mut *self.idle());
         for one in idle {
             let _ = timeout(ANSWERS_WITHIN, one.connection.close()).await;
@@ -217,5 +244,22 @@ impl Deref for PoolConnection<'_> {
 impl DerefMut for PoolConnection<'_> {
     fn deref_mut(&mut self) -> &mut PgConnection {
         &mut self.connection
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use testkit::postgres_server::Server;
+
+    #[tokio::test]
+    async fn lease_renewal_gets_a_connection_from_a_saturated_pool() {
+        let server = Server::start();
+        let options = PostgresOptions::new(&server.url(), 8, Duration::from_secs(60)).unwrap();
+        crate::postgres::migrate(&options, Some(1)).await.unwrap();
+        let pool = Pool::new(&options);
+        let _busy = pool.places.try_acquire_many(7).unwrap();
+        assert_eq!(pool.places.available_permits(), 0);
+        pool.get_for_lease().await.unwrap().done();
     }
 }
