@@ -110,6 +110,12 @@ impl CheckpointStatus {
         self.watermark
     }
 
+    /// Replaces the database's side with a later reading.
+    #[must_use]
+    pub fn with_watermark(self, watermark: Watermark) -> Self {
+        Self { watermark, ..self }
+    }
+
     /// Whether the database is, or may be, older than the bucket.
     pub fn needs_recovery(&self) -> bool {
         let is_ahead = |slot: &Option<u64>| slot.is_none_or(|it| it > self.watermark.checkpoint);

@@ -268,7 +268,11 @@ impl Storage {
                 .bucket
                 .checkpoint_status(&**database.recovery())
                 .await?;
-            if status.needs_recovery() {
+            // `database` may be a snapshot from before a running host's latest checkpoint.
+            let current = Database::open_beside(&self.config).await?;
+            let watermark = current.recovery().watermark().await;
+            current.close().await;
+            if status.with_watermark(watermark?).needs_recovery() {
                 bail!(
                     "the database is older than the bucket: start the host, which recovers from the bucket"
                 );
