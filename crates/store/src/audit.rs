@@ -92,3 +92,9 @@ pub(crate) fn read(columns: Columns) -> Result<AuditEntry, StoreError> {
         end: end.transpose()?,
     })
 }
+
+pub(crate) fn log_expiry(count: u64) {
+    if count > 0 {
+        tracing::info!(kind = "audit_entry", count, "deleted");
+    }
+}

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use super::PostgresStore;
 use super::error::failed;
 use super::pool::Pool;
-use crate::audit::{Columns, page_start, read};
+use crate::audit::{Columns, log_expiry, page_start, read};
 use crate::codec::{count, to_integer, to_limit};
 use crate::subscriptions::FORGOTTEN_AT_ONCE;
 use crate::{AUDIT_SECONDS, AuditEntry, AuditTrail, AuditedCall, CallEnd, StoreError};
@@ -15,8 +15,10 @@ const BEGIN: &str = "WITH forgotten AS (
         DELETE FROM audited_calls WHERE number = ANY (ARRAY(
             SELECT number FROM audited_calls
             WHERE at < least($1, (SELECT trusted FROM retention_clock WHERE id = 1)) - $5
-            ORDER BY at LIMIT $6 FOR UPDATE SKIP LOCKED)))
-    INSERT INTO audited_calls (at, call, about, detail) VALUES ($1, $2, $3, $4) RETURNING number";
+            ORDER BY at LIMIT $6 FOR UPDATE SKIP LOCKED))
+        RETURNING 1)
+    INSERT INTO audited_calls (at, call, about, detail) VALUES ($1, $2, $3, $4)
+    RETURNING number, (SELECT count(*) FROM forgotten)";
 
 const PAGE: &str = "SELECT number, at, call, about, detail, ended_at, error
     FROM audited_calls WHERE number < $1 ORDER BY number DESC LIMIT $2";
@@ -45,7 +47,7 @@ impl AuditTrail for PostgresStore {
 
 async fn begin(pool: &Pool, call: &AuditedCall) -> Result<u64, StoreError> {
     let mut connection = pool.get().await?;
-    let number: i64 = sqlx::query_scalar(BEGIN)
+    let (number, expired): (i64, i64) = sqlx::query_as(BEGIN)
         .bind(to_integer(call.at))
         .bind(&call.call)
         .bind(&call.about)
@@ -56,6 +58,7 @@ async fn begin(pool: &Pool, call: &AuditedCall) -> Result<u64, StoreError> {
         .await
         .map_err(failed)?;
     connection.done();
+    log_expiry(count(expired)?);
     count(number)
 }
 

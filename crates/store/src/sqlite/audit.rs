@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use super::SqliteStore;
 use super::error::failed;
 use super::lease::begin;
-use crate::audit::{Columns, page_start, read};
+use crate::audit::{Columns, log_expiry, page_start, read};
 use crate::codec::{count, to_integer, to_limit};
 use crate::subscriptions::FORGOTTEN_AT_ONCE;
 use crate::{AUDIT_SECONDS, AuditEntry, AuditTrail, AuditedCall, CallEnd, StoreError};
@@ -37,7 +37,7 @@ impl AuditTrail for SqliteStore {
         .await
         .map_err(failed)?;
         // After it, so that the table is never empty and no number is given twice.
-        sqlx::query(FORGET)
+        let expired = sqlx::query(FORGET)
             .bind(to_integer(AUDIT_SECONDS))
             .bind(FORGOTTEN_AT_ONCE)
             .bind(to_integer(call.at))
@@ -45,6 +45,7 @@ impl AuditTrail for SqliteStore {
             .await
             .map_err(failed)?;
         transaction.commit().await.map_err(failed)?;
+        log_expiry(expired.rows_affected());
         count(number)
     }
 
