@@ -11,6 +11,7 @@ use store::{PostgresStore, RecoveryStore};
 use testkit::eventually;
 use testkit::postgres_server::Server;
 
+use crate::flush::faults::{Faults, FaultyObjects, When};
 use crate::support::in_folder;
 
 async fn process(server: &Server, bucket: &Bucket) -> (Arc<PostgresStore>, Bucket) {
@@ -28,7 +29,12 @@ async fn process(server: &Server, bucket: &Bucket) -> (Arc<PostgresStore>, Bucke
 async fn checkpoints_are_coalesced_and_stop_every_process_after_a_rollback() {
     let mut server = Server::start();
     let folder = tempfile::tempdir().unwrap();
-    let plain = Bucket::new(in_folder(folder.path()).await, "").unwrap();
+    let faults = Arc::new(Faults::default());
+    let objects = FaultyObjects {
+        objects: in_folder(folder.path()).await,
+        faults: Arc::clone(&faults),
+    };
+    let plain = Bucket::new(Arc::new(objects), "").unwrap();
     let (_, writer) = process(&server, &plain).await;
     let (store, survivor) = process(&server, &plain).await;
     let (bystander, _) = process(&server, &plain).await;
@@ -49,14 +55,10 @@ async fn checkpoints_are_coalesced_and_stop_every_process_after_a_rollback() {
     eventually!(store.check_counters().await.is_ok());
     let segments = plain.list_segments(&space).await.unwrap();
     let keys: Vec<_> = segments.iter().map(Into::into).collect();
-    // Attempts during a bucket outage must not hide the rollback. A symlink loop fails every request.
-    let (slots, moved) = (folder.path().join("host"), folder.path().join("moved"));
-    std::fs::rename(&slots, &moved).unwrap();
-    std::os::unix::fs::symlink(&slots, &slots).unwrap();
+    // Attempts during a bucket outage must not hide the rollback.
+    faults.fail_at(0, When::Before);
     assert!(survivor.delete_segments(&space, &keys).await.is_err());
     assert_eq!(store.watermark().await.unwrap().checkpoint, 4);
-    std::fs::remove_file(&slots).unwrap();
-    std::fs::rename(&moved, &slots).unwrap();
     for bucket in [&survivor, &writer] {
         let deleted = bucket.delete_segments(&space, &keys).await;
         assert!(matches!(deleted, Err(BucketError::Checkpoint(_))));
