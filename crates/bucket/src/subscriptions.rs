@@ -43,7 +43,7 @@ pub enum SubscriptionBackup {
 }
 
 impl SubscriptionBackup {
-    /// What `row` must become before it may replace this backup; `None` if it may as it is.
+    /// The merged row that may replace this backup; `None` if `row` needs no change.
     ///
     /// # Errors
     /// The store's.

@@ -53,7 +53,7 @@ pub enum Mismatch {
     DamagedRecord,
 }
 
-/// What the database and the bucket are opened for.
+/// The reason for opening the database and the bucket.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Serve,
@@ -72,7 +72,7 @@ struct OwnerRecord {
     host: String,
 }
 
-/// What the database and the bucket say about their owner.
+/// The owner as recorded in the database and the bucket.
 #[derive(Default)]
 pub(crate) struct Ownership {
     database_id: Option<String>,
@@ -141,7 +141,7 @@ impl Ownership {
         Ok(())
     }
 
-    /// What the host key is checked against.
+    /// The evidence that the host key is checked against.
     pub(crate) fn kept_data(&self) -> KeptData {
         let in_bucket = self.record.as_ref().map(|record| &record.host);
         KeptData {

@@ -41,7 +41,7 @@ pub enum ReplayError {
     In {
         /// The file, or `-`.
         file: String,
-        /// What is wrong with it.
+        /// The cause.
         why: Box<ReplayError>,
     },
     /// It is too long.

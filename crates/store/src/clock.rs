@@ -197,7 +197,7 @@ impl ClockStatus {
         self.latest().saturating_sub(self.trusted())
     }
 
-    /// What the operator should check, if anything.
+    /// The problem to report to the operator, if any.
     pub fn problem(&self) -> Option<ClockProblem> {
         if self.skew > MAX_CLOCK_DIFFERENCE_SECONDS {
             Some(ClockProblem::Skew(self.skew))

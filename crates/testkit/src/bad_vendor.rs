@@ -186,7 +186,7 @@ async fn say_nothing<T>(silent: &Notify) -> T {
     std::future::pending().await
 }
 
-/// What happens to a PUT selected by [`BadVendor::break_puts`].
+/// The fault for a PUT selected by [`BadVendor::break_puts`].
 #[derive(Clone, Copy, Debug)]
 pub enum PutFault {
     Error,

@@ -24,7 +24,7 @@ pub enum ConfigError {
         key: String,
         /// Where the value comes from.
         from: String,
-        /// What is wrong with it.
+        /// The cause.
         problem: &'static str,
     },
     /// The file is no TOML.

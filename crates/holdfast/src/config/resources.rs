@@ -21,7 +21,7 @@ const BASE_DESCRIPTORS: u64 = 96;
 /// A host that could not hold this many client connections does not start.
 const MIN_CONNECTIONS: u64 = 8;
 
-/// What the system grants this process.
+/// The resource limits of this process.
 #[derive(Clone, Copy, Debug)]
 pub struct Resources {
     memory: Option<u64>,

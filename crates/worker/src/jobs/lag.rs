@@ -17,7 +17,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(15);
 /// Caps the cost of counting missing files.
 const MAX_FILES: usize = 10_000;
 
-/// What is due is written within about so long.
+/// Allowance for a due flush to complete.
 const TO_WRITE: Duration = Duration::from_secs(60);
 
 /// How far the bucket may be behind while all is well. What an earlier process left waits twice:
@@ -103,7 +103,7 @@ struct Lag {
     bound: Duration,
     grace: Duration,
     seconds: IntGauge,
-    /// What was seen last, and when.
+    /// The last reading and its time.
     last: Option<(Instant, Duration)>,
     over_since: Option<Instant>,
     is_alerting: bool,

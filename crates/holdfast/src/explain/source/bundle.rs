@@ -31,7 +31,7 @@ pub enum BundleError {
     Constitution {
         /// The file.
         file: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         why: SpaceFileError,
     },
     /// A file or folder can't be read.

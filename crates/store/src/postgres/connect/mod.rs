@@ -54,7 +54,7 @@ impl Source {
     }
 }
 
-/// What the caller requires of a new connection.
+/// Requirements for a new connection.
 #[derive(Clone)]
 pub(super) struct Session {
     /// Applied after the login, because poolers reject or drop startup parameters.
