@@ -83,7 +83,7 @@ fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key() {
     );
     host.kill();
 
-    let text = output_of(&mut pod(root, 54322, "carry list"), false);
+    let text = output_of(&mut pod(root, 54322, "serve"), false);
     assert!(
         text.contains("uid 54322") && text.contains("fsGroup"),
         "{text}"

@@ -160,7 +160,9 @@ mod tests {
             let changed: Config = changed.try_into().unwrap();
             let after = all(&changed);
             assert_ne!(before, after, "{key}");
-            assert_eq!(after.matches("77777").count(), 1, "{key}: {after}");
+            // The message budget also sizes the parser's.
+            let uses = 1 + usize::from(key == "limits.message-memory-bytes");
+            assert_eq!(after.matches("77777").count(), uses, "{key}: {after}");
         }
     }
 
