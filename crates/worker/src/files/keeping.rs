@@ -257,6 +257,8 @@ impl Keeping {
             return Ok(Some(noted));
         }
         let writer = self.writer().await?;
+        // Without the version that names it, the file would look orphaned after a database rollback.
+        self.shared.queues.flush.expedite(self.space);
         let noted = store.begin_file(&self.lease, &self.space, &self.file, writer, None);
         Ok(noted.await?.then(|| FileUpload {
             writer,

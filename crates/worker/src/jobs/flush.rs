@@ -101,6 +101,12 @@ impl FlushQueue {
         self.reschedule(&mut state, space);
     }
 
+    /// Flushes the space's pending versions without waiting for their age or size limit.
+    pub(crate) fn expedite(&self, space: ContentId) {
+        self.request_drain(space);
+        self.spaces.trigger(space);
+    }
+
     /// Marks a space as ingesting other writers' segments.
     pub(crate) fn pulling(&self, space: ContentId) -> PullGuard<'_> {
         self.state.lock().pulling.insert(space);
