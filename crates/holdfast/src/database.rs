@@ -36,7 +36,7 @@ pub enum DatabaseError {
     Postgres(#[from] store::postgres::OpenError),
     /// The Postgres database is not of this program's schema.
     #[error("{0}; `holdfast migrate` brings an older one up to date")]
-    Schema(#[source] store::postgres::OpenError),
+    Schema(store::postgres::OpenError),
     /// There is nothing to migrate.
     #[error(
         "no Postgres database is named by `store.url` or `store.url-file`: SQLite's schema is \

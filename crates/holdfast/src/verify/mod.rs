@@ -110,6 +110,9 @@ impl Verifying<'_> {
             // First, because repairs based on stale rows would damage the bucket.
             if status.needs_recovery() {
                 ownership::claim(self.config, self.database, &self.bucket, Purpose::Verify).await?;
+                tracing::warn!(
+                    "database rollback detected: restoring from the bucket; repeat any recent suspensions"
+                );
             }
             restore::recover(self.config, self.database, &self.bucket).await?;
             self.bucket = self

@@ -149,6 +149,7 @@ impl Report {
             self.files,
             match self.differing.len() {
                 0 if !self.is_good() => "The database and the bucket differ.".to_owned(),
+                0 if self.to_read_back > 0 => "The restore is not finished.".to_owned(),
                 0 => "Nothing differs.".to_owned(),
                 1 => "Something differed in 1 space.".to_owned(),
                 spaces => format!("Something differed in {spaces} spaces."),

@@ -110,8 +110,8 @@ pub(super) async fn sync(
     }
 }
 
-/// What helps a member whose key lets it in no more.
-const KEY_LACKING: &str = "The space's key may have changed while this device was away. Who reads the space still has the new one: `holdfast member card <file>` or `holdfast member invite view` there, then `holdfast member join` with it here.";
+/// The remedy for close code 4003, which has several causes.
+const KEY_LACKING: &str = "The host may not hold this space, or its database may be unavailable: try again first. The space's key may have changed while this device was away. A current member's device has the new one: run `holdfast member card <file>` or `holdfast member invite view` there, then `holdfast member join` with it here.";
 
 /// The nodes an invite named that are to be dialled: once the space names keepers, only those that
 /// are one (03 §7.4).
