@@ -110,9 +110,7 @@ impl Verifying<'_> {
             // First, because repairs based on stale rows would damage the bucket.
             if status.needs_recovery() {
                 ownership::claim(self.config, self.database, &self.bucket, Purpose::Verify).await?;
-                tracing::warn!(
-                    "database rollback detected: restoring from the bucket; repeat any recent suspensions"
-                );
+                self.report.recovered = true;
             }
             restore::recover(self.config, self.database, &self.bucket).await?;
             self.bucket = self

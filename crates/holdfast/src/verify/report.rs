@@ -36,6 +36,8 @@ pub struct Report {
     pub unknown: u64,
     /// Whether the database is older than the bucket.
     pub rolled_back: bool,
+    /// Whether `--repair` began a recovery from such a rollback.
+    pub recovered: bool,
     /// Spaces in which something differed.
     pub differing: Vec<SpaceView>,
 }
@@ -159,6 +161,12 @@ impl Report {
             writeln!(
                 text,
                 "The database is older than the bucket. Start the host or run `holdfast restore` to recover."
+            )?;
+        }
+        if self.recovered {
+            writeln!(
+                text,
+                "The database was older than the bucket. Repeat any recent suspensions."
             )?;
         }
         if self.to_read_back > 0 {
