@@ -415,7 +415,7 @@ async fn every_table_of_entries_is_searched_by_an_index() {
     .fetch_all(&mut meddler.0)
     .await
     .unwrap();
-    assert_eq!(searched.len(), 31);
+    assert_eq!(searched.len(), 30);
     for row in searched {
         let table: String = row.get(0);
         let (gone_through, by_index): (i64, i64) = (row.get(1), row.get(2));
