@@ -283,6 +283,7 @@ impl Host {
         };
         late.admin.come(admin::routes(admin, token));
         let _ = late.worker.set(Arc::clone(&worker));
+        tracing::debug!("host started");
         Ok(Host {
             did,
             made,
@@ -347,6 +348,7 @@ impl Host {
     /// Stops: sockets are closed, open spaces come to rest, the bucket gets what it
     /// lacks, the leases are given back. True when the bucket has everything.
     pub async fn stop(self) -> bool {
+        tracing::debug!("host stopping");
         self.front.shutdown().await;
         // Where it stays, nobody answers there.
         let _ = std::fs::remove_file(&self.address_file);
