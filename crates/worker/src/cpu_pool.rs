@@ -104,7 +104,7 @@ mod tests {
     async fn a_flood_does_not_starve_other_lanes_spaces_or_accounts() {
         let pool = CpuPool::start(1).unwrap();
         let flooder = Submitter::host(ContentId::of(b"a"));
-        let (release, gate) = std::sync::mpsc::channel::<()>();
+        let (release, gate) = std::sync::mpsc::sync_channel::<()>(0);
         let _blocker = pool.run(flooder, 1, move || gate.recv());
         let finished = Arc::new(AtomicUsize::new(0));
         let submit = |from| {
