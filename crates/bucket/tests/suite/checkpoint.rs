@@ -6,13 +6,12 @@ use std::time::Duration;
 use bucket::{Bucket, BucketError};
 use futures::future::try_join_all;
 use minca_record::content_id::ContentId;
+use object_store::memory::InMemory;
 use store::postgres::{PostgresOptions, migrate};
 use store::{PostgresStore, RecoveryStore};
+use testkit::bad_vendor::BadVendor;
 use testkit::eventually;
 use testkit::postgres_server::Server;
-
-use crate::flush::faults::{Faults, FaultyObjects, When};
-use crate::support::in_folder;
 
 async fn process(server: &Server, bucket: &Bucket) -> (Arc<PostgresStore>, Bucket) {
     let options = PostgresOptions::new(&server.url(), 2, Duration::from_secs(60)).unwrap();
@@ -28,13 +27,8 @@ async fn process(server: &Server, bucket: &Bucket) -> (Arc<PostgresStore>, Bucke
 #[tokio::test]
 async fn checkpoints_are_coalesced_and_stop_every_process_after_a_rollback() {
     let mut server = Server::start();
-    let folder = tempfile::tempdir().unwrap();
-    let faults = Arc::new(Faults::default());
-    let objects = FaultyObjects {
-        objects: in_folder(folder.path()).await,
-        faults: Arc::clone(&faults),
-    };
-    let plain = Bucket::new(Arc::new(objects), "").unwrap();
+    let objects = Arc::new(BadVendor::without_faults(Arc::new(InMemory::new())));
+    let plain = Bucket::new(Arc::clone(&objects) as _, "").unwrap();
     let (_, writer) = process(&server, &plain).await;
     let (store, survivor) = process(&server, &plain).await;
     let (bystander, _) = process(&server, &plain).await;
@@ -56,9 +50,11 @@ async fn checkpoints_are_coalesced_and_stop_every_process_after_a_rollback() {
     let segments = plain.list_segments(&space).await.unwrap();
     let keys: Vec<_> = segments.iter().map(Into::into).collect();
     // Attempts during a bucket outage must not hide the rollback.
-    faults.fail_at(0, When::Before);
+    objects.misbehave();
+    objects.fail_one_in(1);
     assert!(survivor.delete_segments(&space, &keys).await.is_err());
     assert_eq!(store.watermark().await.unwrap().checkpoint, 4);
+    objects.behave();
     for bucket in [&survivor, &writer] {
         let deleted = bucket.delete_segments(&space, &keys).await;
         assert!(matches!(deleted, Err(BucketError::Checkpoint(_))));

@@ -11,6 +11,7 @@ use bucket::{
 };
 use engine::rows::{Batch, RecordRow, VersionRow};
 use futures::TryStreamExt;
+use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hex;
@@ -22,6 +23,7 @@ use store::{
 
 use super::faults::{Faults, FaultyObjects, FaultySteps, FaultyStore};
 use crate::support::{in_folder, on_garage, on_server};
+use testkit::pen;
 use testkit::s3_server::S3Server;
 
 pub(crate) const SEGMENT_BYTES: usize = 800;
@@ -75,6 +77,10 @@ pub(crate) fn version(number: usize) -> VersionRow {
     }
 }
 
+fn constitution() -> Constitution {
+    pen::space(&[&pen::key(1)], &[])
+}
+
 async fn take_lease(store: &dyn Store, space: &ContentId, holder: u8) -> Lease {
     let shard = store.shard_of(space);
     let taken = store
@@ -120,11 +126,11 @@ impl Host {
         };
         let bucket = Bucket::new(Arc::new(faulty), "backup/host-1").unwrap();
 
-        let space = ContentId::of(b"a space");
+        let space = constitution().id();
         let lease = take_lease(&store, &space, 1).await;
         let carried = NewSpace {
             space,
-            constitution: b"{}".to_vec(),
+            constitution: constitution().canonical(),
             read_key: None,
         };
         store.carry(&lease, &carried).await.unwrap();
@@ -221,7 +227,7 @@ impl Host {
     pub(crate) async fn carry_again(&self) -> Result<CarriedSpace, StoreError> {
         let carried = NewSpace {
             space: self.space,
-            constitution: b"{}".to_vec(),
+            constitution: constitution().canonical(),
             read_key: None,
         };
         self.store.carry(&self.lease, &carried).await

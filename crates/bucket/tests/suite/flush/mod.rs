@@ -26,7 +26,7 @@ macro_rules! on_every_backend {
 
 mod compacting;
 mod deleting;
-pub(crate) mod faults;
+mod faults;
 mod files;
 mod host;
 mod listing;
