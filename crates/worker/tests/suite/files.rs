@@ -184,7 +184,6 @@ struct Kill {
 /// Kills a worker at each step of taking in a file, and has the next one go on. Gives how many
 /// steps there are.
 fn killed_at_each_step(file: &[u8], at_store: bool) -> usize {
-    let mut uploads_left = 0;
     for steps in 0.. {
         for takes_effect in [false, true] {
             let kill = Kill {
@@ -196,14 +195,11 @@ fn killed_at_each_step(file: &[u8], at_store: bool) -> usize {
             let until_killed = Runtime::new().unwrap();
             let (folder, is_killed) = until_killed.block_on(begun_until(file, kill));
             until_killed.shutdown_timeout(Duration::from_secs(60));
-            let ended = Runtime::new()
+            Runtime::new()
                 .unwrap()
                 .block_on(gone_on(folder, file, kill));
-            uploads_left += ended;
             // A last step that takes effect may be seen before the kill is.
             if !is_killed && !takes_effect {
-                // Only one that the host was killed in beginning.
-                assert!(uploads_left <= 2, "{uploads_left} uploads are left");
                 return steps;
             }
         }
@@ -233,9 +229,8 @@ async fn begun_until(file: &[u8], kill: Kill) -> (tempfile::TempDir, bool) {
     (adding.host.folder, is_killed)
 }
 
-/// The next host goes on with the file, and ends with it and nothing else. Gives how many uploads
-/// are left that nobody ended.
-async fn gone_on(folder: tempfile::TempDir, file: &[u8], kill: Kill) -> usize {
+/// The next host goes on with the file, and ends with it and nothing else.
+async fn gone_on(folder: tempfile::TempDir, file: &[u8], kill: Kill) {
     let mut adding = Adding::start_again(folder, config(), &[file.to_vec()]).await;
     let noted = adding.chunks_noted(file).await;
     let store = Arc::clone(&adding.host.store);
@@ -252,7 +247,11 @@ async fn gone_on(folder: tempfile::TempDir, file: &[u8], kill: Kill) -> usize {
     let (in_bucket, uploads) = adding.in_bucket();
     assert_eq!(in_bucket.len(), 2, "{kill:?}: {in_bucket:?}");
     assert!(adding.gives(2, file).await, "{kill:?}");
-    uploads
+    // Only an upload that was killed before its first part may be abandoned.
+    assert!(
+        uploads <= usize::from(lacking == all),
+        "{kill:?}: {uploads}"
+    );
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! Deleting a space: nothing of the host's own is left, wherever it was cut short.
 
+use bucket::Carried;
 use object_store::ObjectStoreExt;
 use store::{Store, StoreError};
 
 use super::faults::When;
 use super::files::{self, File};
-use super::host::{Backend, Host};
+use super::host::{Backend, Host, constitution};
 
 /// A host that held a space for two terms, in a bucket that another client writes too.
 async fn host_that_holds_no_more(backend: Backend) -> (Host, Option<(File, String)>) {
@@ -20,7 +21,10 @@ async fn host_that_holds_no_more(backend: Backend) -> (Host, Option<(File, Strin
     if files::has_files(backend) {
         being_put = Some(files::fill(&host).await);
     }
-    host.list_all().await.unwrap();
+    // The fixture's row has a placeholder constitution, but a purge needs a readable document.
+    let mut document = Carried::from(&host.store.carried(None, 1).await.unwrap()[0]);
+    document.constitution = constitution().canonical();
+    host.bucket.put_carried(&document).await.unwrap();
     let (store, lease, space) = (&host.store, &host.lease, &host.space);
     assert!(
         !store.begin_deleting(lease, space).await.unwrap(),

@@ -77,7 +77,7 @@ pub(crate) fn version(number: usize) -> VersionRow {
     }
 }
 
-fn constitution() -> Constitution {
+pub(crate) fn constitution() -> Constitution {
     pen::space(&[&pen::key(1)], &[])
 }
 
@@ -130,7 +130,7 @@ impl Host {
         let lease = take_lease(&store, &space, 1).await;
         let carried = NewSpace {
             space,
-            constitution: constitution().canonical(),
+            constitution: b"{}".to_vec(),
             read_key: None,
         };
         store.carry(&lease, &carried).await.unwrap();
@@ -227,7 +227,7 @@ impl Host {
     pub(crate) async fn carry_again(&self) -> Result<CarriedSpace, StoreError> {
         let carried = NewSpace {
             space: self.space,
-            constitution: constitution().canonical(),
+            constitution: b"{}".to_vec(),
             read_key: None,
         };
         self.store.carry(&self.lease, &carried).await
