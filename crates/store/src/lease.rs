@@ -16,7 +16,7 @@ pub struct Holder(pub [u8; 16]);
 pub struct Lease {
     /// The shard it gives.
     pub shard: Shard,
-    /// Whose it is.
+    /// The owner.
     pub holder: Holder,
     /// Raised by one with every take-over; fences every write.
     pub term: u64,
