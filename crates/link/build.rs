@@ -1,0 +1,2 @@
+//! Generates the gRPC types.
+fn main() {}
