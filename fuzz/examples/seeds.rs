@@ -5,8 +5,6 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
-use link::message::{ConnectionId, DoorAnswer, ToFront, ToWorker};
-use link::wire::Wire;
 use minca_record::derive::invite_link_seal_key;
 use minca_record::did::Did;
 use minca_record::envelope::open_bare;
@@ -165,7 +163,6 @@ fn main() {
         handshake.filter_map(|value| text_of(&value["text"])),
     );
 
-    seeds.write("link_wire", link_messages());
 
     seeds.write("web_socket", frames());
 
@@ -314,74 +311,6 @@ fn negentropy(case: &Value) -> Vec<Vec<u8>> {
         .collect()
 }
 
-fn link_messages() -> Vec<Vec<u8>> {
-    let did = Did::parse("did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd");
-    let did = did.expect("a DID");
-    let connection = ConnectionId(7);
-    let space = ContentId::from_digest([3; 32]);
-    let to_worker = [
-        ToWorker::Ask { ask: 1, space },
-        ToWorker::Admit {
-            connection,
-            space,
-            peer: did,
-            read_key: None,
-            address: 1,
-        },
-        ToWorker::Admit {
-            connection,
-            space,
-            peer: did,
-            read_key: Some(did),
-            address: 1,
-        },
-        ToWorker::Message {
-            connection,
-            bytes: b"{}".as_slice().into(),
-        },
-        ToWorker::Room {
-            connection,
-            bytes: 2,
-        },
-        ToWorker::Gone { connection },
-    ];
-    let door = |door| ToFront::Door { ask: 1, door };
-    let to_front = [
-        door(DoorAnswer::NotHeld),
-        door(DoorAnswer::Public),
-        door(DoorAnswer::Private { read_key: did }),
-        ToFront::Admitted { connection },
-        ToFront::Refused {
-            connection,
-            code: 4003,
-        },
-        ToFront::Send {
-            connection,
-            bytes: b"{}".as_slice().into(),
-        },
-        ToFront::Room {
-            connection,
-            bytes: 2,
-        },
-        ToFront::Close {
-            connection,
-            code: 4009,
-        },
-    ];
-    let mut inputs = Vec::new();
-    for message in &to_worker {
-        inputs.push(framed(message));
-    }
-    for message in &to_front {
-        inputs.push(framed(message));
-    }
-    let stream = inputs.concat();
-    let frames: Vec<Vec<u8>> = inputs.iter().map(|input| input[4..].to_vec()).collect();
-    inputs.extend(frames);
-    inputs.push(stream);
-    inputs
-}
-
 /// Messages whole and in parts, control frames between them, and what breaks the rules; each in
 /// every state of a socket.
 fn frames() -> Vec<Vec<u8>> {
@@ -436,8 +365,3 @@ fn frames() -> Vec<Vec<u8>> {
         .collect()
 }
 
-fn framed(message: &impl Wire) -> Vec<u8> {
-    let mut out = BytesMut::new();
-    message.write(&mut out);
-    out.to_vec()
-}

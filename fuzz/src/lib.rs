@@ -15,7 +15,6 @@ pub mod invite;
 pub mod item_runs;
 pub mod json_differential;
 pub mod json_read;
-pub mod link_wire;
 // The naive model of the replay, as the crate's own tests have it.
 #[path = "../../crates/minca-access/tests/suite/support/model/mod.rs"]
 mod model;

@@ -13,7 +13,6 @@ const TARGETS: [(&str, Run); 21] = [
     ("item_runs", holdfast_fuzz::item_runs::run),
     ("json_differential", holdfast_fuzz::json_differential::run),
     ("json_read", holdfast_fuzz::json_read::run),
-    ("link_wire", holdfast_fuzz::link_wire::run),
     ("negentropy", holdfast_fuzz::negentropy::run),
     ("pattern", holdfast_fuzz::pattern::run),
     ("policy", holdfast_fuzz::policy::run),

@@ -2,7 +2,7 @@
 
 use crate::peer::{End, Peer};
 use crate::socket::MOST_READ;
-use link::worked_on;
+use link::consume_budget_for;
 use minca_sync::close::Close;
 use std::future::poll_fn;
 use std::io;
@@ -88,7 +88,7 @@ where
         }
         while !answered {
             answered = poll_fn(|cx| peer.socket.poll_discard(cx)).await?;
-            worked_on(MOST_READ).await;
+            consume_budget_for(MOST_READ).await;
         }
         poll_fn(|cx| peer.socket.poll_shutdown(cx)).await
     })
@@ -117,7 +117,7 @@ where
             Poll::Ready(Ok(None))
         })
         .await?;
-        worked_on(sent.map_or(MOST_READ, |sent| sent.bytes)).await;
+        consume_budget_for(sent.map_or(MOST_READ, |sent| sent.bytes)).await;
         if let Some(bytes) = sent.and_then(|sent| sent.message) {
             peer.place.mailbox.written(bytes);
             peer.weigh_closing();

@@ -1,7 +1,7 @@
 //! What a peer must prove, by `minca-sync`'s rules; all of it that needs no socket.
 
 use crate::config::HostIdentity;
-use link::DoorAnswer;
+use link::ReadPolicy;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::close::Close;
@@ -14,7 +14,7 @@ pub(crate) struct Claim {
     pub(crate) space: String,
     /// The nonce of the challenge.
     pub(crate) nonce: Nonce,
-    pub(crate) answer: DoorAnswer,
+    pub(crate) answer: ReadPolicy,
 }
 
 /// A claim that held.
@@ -53,9 +53,9 @@ impl Claim {
     pub(crate) fn check(self, identity: &HostIdentity) -> Result<Proven, Close> {
         let held = match self.answer {
             _ if ContentId::parse(&self.space).is_err() => Held::Nothing,
-            DoorAnswer::NotHeld => Held::Nothing,
-            DoorAnswer::Public => Held::Public,
-            DoorAnswer::Private { read_key } => Held::Private {
+            ReadPolicy::NotHosted | ReadPolicy::Unavailable => Held::Nothing,
+            ReadPolicy::Public => Held::Public,
+            ReadPolicy::Private { read_key } => Held::Private {
                 current_read_key: read_key,
             },
         };
@@ -87,7 +87,7 @@ mod tests {
         SigningKey::from_scalar(&[byte; 32]).unwrap()
     }
 
-    fn claim(space: &str, answer: DoorAnswer) -> Result<Proven, Close> {
+    fn claim(space: &str, answer: ReadPolicy) -> Result<Proven, Close> {
         let identity = HostIdentity::of(key(1));
         let (session, read) = (key(2), key(3));
         let nonce = Nonce([4; 16]);
@@ -121,15 +121,15 @@ mod tests {
     fn what_a_client_writes_is_proven_and_the_welcome_is_one_it_takes() {
         let space = ContentId::of(b"space").to_string();
         let read_key = key(3).did();
-        let private = claim(&space, DoorAnswer::Private { read_key }).unwrap();
+        let private = claim(&space, ReadPolicy::Private { read_key }).unwrap();
         assert_eq!(private.read_key, Some(read_key));
-        let public = claim(&space, DoorAnswer::Public).unwrap();
+        let public = claim(&space, ReadPolicy::Public).unwrap();
         assert_eq!(public.read_key, None);
     }
 
     #[test]
     fn what_is_no_space_id_is_refused_whatever_the_worker_says() {
-        let refused = claim("nothing", DoorAnswer::Public);
+        let refused = claim("nothing", ReadPolicy::Public);
         assert_eq!(refused.err(), Some(Close::NotAReader));
     }
 }

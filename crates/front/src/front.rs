@@ -215,7 +215,7 @@ where
     // The worker hears of it when there is nothing left of it.
     drop(peer);
     if worker_knows {
-        let gone = ToWorker::Gone { connection };
+        let gone = ToWorker::Closed { connection };
         tokio::select! {
             _ = shared.link.send(gone) => {}
             () = async {

@@ -5,8 +5,8 @@ use crate::door::{Claim, Proven, fresh_nonce, space_to_ask};
 use crate::frame::Incoming;
 use crate::mailbox::Verdict;
 use crate::peer::{End, Peer, Turn, Why};
-use link::channel::LinkSender;
-use link::{DoorAnswer, ToWorker};
+use link::LinkSender;
+use link::{ReadPolicy, ToWorker};
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
 use minca_sync::frame::Frame;
@@ -92,7 +92,7 @@ where
     let mut read_key = None;
     if !peer.shared.hide_read_key {
         let timeout = waits.door.min(READ_KEY_TIMEOUT);
-        if let Some(DoorAnswer::Private { read_key: key }) =
+        if let Some(ReadPolicy::Private { read_key: key }) =
             look_up(peer, link, asked, timeout).await?
         {
             read_key = Some(key);
@@ -114,7 +114,7 @@ where
     let answer = look_up(peer, link, asked, waits.door).await?;
     let answer = answer.unwrap_or_else(|| {
         tracing::error!("the worker did not say what a proof is judged against");
-        DoorAnswer::NotHeld
+        ReadPolicy::NotHosted
     });
     let claim = Claim {
         hello,
@@ -132,13 +132,23 @@ async fn look_up<S>(
     link: &LinkSender<ToWorker>,
     space: ContentId,
     timeout: Duration,
-) -> Result<Option<DoorAnswer>, End>
+) -> Result<Option<ReadPolicy>, End>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let ask = peer.place.connection.0;
     let deadline = Instant::now() + timeout;
-    if !say(peer, link, ToWorker::Ask { ask, space }, deadline).await? {
+    if !say(
+        peer,
+        link,
+        ToWorker::Lookup {
+            request: ask,
+            space,
+        },
+        deadline,
+    )
+    .await?
+    {
         return Ok(None);
     }
     until(peer, deadline, |peer| peer.place.mailbox.take_door()).await

@@ -4,7 +4,7 @@
 //! a worker that sends beyond them loses the connection.
 
 use bytes::Bytes;
-use link::{DoorAnswer, MAX_MESSAGE_BYTES, OUTBOUND_WINDOW};
+use link::{MAX_MESSAGE_BYTES, OUTBOUND_WINDOW, ReadPolicy};
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
@@ -35,7 +35,7 @@ pub(crate) struct Mailbox {
 
 #[derive(Debug, Default)]
 struct Inner {
-    door: Option<DoorAnswer>,
+    door: Option<ReadPolicy>,
     verdict: Option<Verdict>,
     order: Option<Order>,
     /// Bytes of the peer's messages the worker is done with.
@@ -63,12 +63,12 @@ impl Mailbox {
         self.changed.notified().await;
     }
 
-    pub(crate) fn answer_door(&self, door: DoorAnswer) {
+    pub(crate) fn answer_door(&self, door: ReadPolicy) {
         self.lock().door = Some(door);
         self.changed.notify_one();
     }
 
-    pub(crate) fn take_door(&self) -> Option<DoorAnswer> {
+    pub(crate) fn take_door(&self) -> Option<ReadPolicy> {
         self.lock().door.take()
     }
 

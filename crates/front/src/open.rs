@@ -3,8 +3,8 @@
 use crate::frame::Incoming;
 use crate::peer::{End, Peer, Turn};
 use bytes::Bytes;
-use link::channel::LinkSender;
-use link::{INBOUND_WINDOW, OUTBOUND_WINDOW, ROOM_AT_ONCE, ToWorker, Window};
+use link::LinkSender;
+use link::{CREDIT_BATCH, INBOUND_WINDOW, OUTBOUND_WINDOW, ToWorker, Window};
 use minca_sync::close::Close;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -26,7 +26,7 @@ where
         let may_go = ahead
             .as_ref()
             .is_some_and(|message| window.may_send(message.len()));
-        let has_room = peer.room >= ROOM_AT_ONCE;
+        let has_room = peer.room >= CREDIT_BATCH;
         let wanted = (may_go || has_room).then_some(link);
         match peer.turn(reading, held, wanted, None).await {
             Err(end) => return end,
@@ -50,7 +50,7 @@ where
             Ok(Turn::Slot(slot)) if has_room => {
                 let bytes = u32::try_from(peer.room).unwrap_or(u32::MAX);
                 peer.room -= bytes as usize;
-                slot.send(ToWorker::Room { connection, bytes });
+                slot.send(ToWorker::Credit { connection, bytes });
             }
             Ok(Turn::Slot(slot)) => {
                 if let Some(bytes) = ahead.take() {

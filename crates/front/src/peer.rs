@@ -11,8 +11,8 @@ use crate::rate::Bucket;
 use crate::shared::Shared;
 use crate::socket::{Sent, Socket};
 use crate::uptake::Uptake;
-use link::channel::{LinkSender, Slot};
-use link::{ToWorker, worked_on};
+use link::{LinkSender, Slot};
+use link::{ToWorker, consume_budget_for};
 use minca_sync::close::Close;
 use std::future::poll_fn;
 use std::io;
@@ -231,11 +231,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             Some(Io::Read(0)) => return Err(End::Ended(Why::Left)),
             Some(Io::Read(bytes)) => {
                 self.came(after, bytes);
-                worked_on(bytes).await;
+                consume_budget_for(bytes).await;
             }
             Some(Io::Sent(sent)) => {
                 self.went(after, sent);
-                worked_on(sent.bytes).await;
+                consume_budget_for(sent.bytes).await;
             }
             None => {}
         }
@@ -428,7 +428,7 @@ mod tests {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let (link, worker) = link::channel::pair();
+        let (link, worker) = link::pair();
         let identity = HostIdentity::of(SigningKey::from_scalar(&[1; 32]).unwrap());
         let metrics = FrontMetrics::register(&prometheus::Registry::new()).unwrap();
         let shared = Arc::new(Shared::new(config, identity, link.split().0, metrics));

@@ -20,13 +20,14 @@ pub(crate) async fn route(shared: Arc<Shared>, mut link: FrontReceiver) {
 
 fn hand_out(shared: &Shared, message: ToFront) {
     let connection = match &message {
-        ToFront::Door { ask, .. } => ConnectionId(*ask),
+        ToFront::ReadPolicy { request: ask, .. } => ConnectionId(*ask),
         ToFront::Admitted { connection }
+        | ToFront::NotOwner { connection }
         | ToFront::Refused { connection, .. }
         | ToFront::Send { connection, .. }
         | ToFront::SendPriority { connection, .. }
-        | ToFront::Room { connection, .. }
-        | ToFront::HeldUp { connection, .. }
+        | ToFront::Credit { connection, .. }
+        | ToFront::Throttled { connection, .. }
         | ToFront::Close { connection, .. } => *connection,
     };
     // The connection may have gone while this was on its way.
@@ -35,8 +36,9 @@ fn hand_out(shared: &Shared, message: ToFront) {
     };
     let has_priority = matches!(message, ToFront::SendPriority { .. });
     match message {
-        ToFront::Door { door, .. } => mailbox.answer_door(door),
+        ToFront::ReadPolicy { policy: door, .. } => mailbox.answer_door(door),
         ToFront::Admitted { .. } => mailbox.decide(Verdict::Admitted),
+        ToFront::NotOwner { .. } => mailbox.decide(Verdict::Refused(1013)),
         ToFront::Refused { code, .. } => mailbox.decide(Verdict::Refused(code)),
         ToFront::Send { bytes, .. } | ToFront::SendPriority { bytes, .. } => {
             if !mailbox.send(bytes, has_priority) {
@@ -44,8 +46,11 @@ fn hand_out(shared: &Shared, message: ToFront) {
                 mailbox.order(Order::CloseNow(Close::InternalError.code()));
             }
         }
-        ToFront::Room { bytes, .. } => mailbox.give_back(bytes as usize),
-        ToFront::HeldUp { is_held_up, .. } => mailbox.hold_up(is_held_up),
+        ToFront::Credit { bytes, .. } => mailbox.give_back(bytes as usize),
+        ToFront::Throttled {
+            is_throttled: is_held_up,
+            ..
+        } => mailbox.hold_up(is_held_up),
         ToFront::Close { code, .. } => mailbox.order(Order::CloseAfter(code)),
     }
 }

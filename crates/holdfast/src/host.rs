@@ -190,8 +190,7 @@ impl Host {
         let serving = serve_operator(health, admin_listener, &late, &stop_serving);
         let bucket = process.recover(config, &database, bucket).await?;
         let (front_end, worker_end) = match process.link() {
-            LinkKind::Channel => link::pair(),
-            LinkKind::Encoded => link::encoded::pair(),
+            LinkKind::Channel | LinkKind::Encoded => link::pair(),
         };
         let holder = process.holder();
         let is_paused = is_paused(&config.data).map_err(HostError::Paused)?;

@@ -11,10 +11,10 @@ pub struct ConnectionId(pub u64);
 /// What a front-end says to a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToWorker {
-    /// What a proof for this space is to be judged against. Answered with [`ToFront::Door`].
-    Ask {
+    /// What a proof for this space is to be judged against. Answered with [`ToFront::ReadPolicy`].
+    Lookup {
         /// The question's number, which the answer repeats.
-        ask: u64,
+        request: u64,
         /// The space asked about. It may be one that never was: asking costs the same.
         space: ContentId,
     },
@@ -39,7 +39,7 @@ pub enum ToWorker {
         bytes: Bytes,
     },
     /// The socket took this many bytes of what [`ToFront::Send`] carried.
-    Room {
+    Credit {
         /// The socket.
         connection: ConnectionId,
         /// Bytes of messages, framing not counted.
@@ -52,7 +52,7 @@ pub enum ToWorker {
     },
     /// The socket is gone; nothing more is to be sent to it. Said once of every connection
     /// that an `Admit` was said of, and nothing of that connection after.
-    Gone {
+    Closed {
         /// The socket that was.
         connection: ConnectionId,
     },
@@ -61,12 +61,12 @@ pub enum ToWorker {
 /// What a worker says to a front-end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToFront {
-    /// The answer to [`ToWorker::Ask`].
-    Door {
+    /// The answer to [`ToWorker::Lookup`].
+    ReadPolicy {
         /// The question's number.
-        ask: u64,
+        request: u64,
         /// What to judge against.
-        door: DoorAnswer,
+        policy: ReadPolicy,
     },
     /// The peer is in: the welcome may go out, and it is a session the space admitted
     /// (04 §5.3 step 9). Said before the first `Send` to it.
@@ -80,6 +80,11 @@ pub enum ToFront {
         connection: ConnectionId,
         /// The close code (04 §4).
         code: u16,
+    },
+    /// The worker does not own the shard.
+    NotOwner {
+        /// The socket.
+        connection: ConnectionId,
     },
     /// A whole binary message for the peer.
     Send {
@@ -97,7 +102,7 @@ pub enum ToFront {
         bytes: Bytes,
     },
     /// The worker is done with this many bytes of what [`ToWorker::Message`] carried.
-    Room {
+    Credit {
         /// The socket.
         connection: ConnectionId,
         /// Bytes of messages.
@@ -105,11 +110,11 @@ pub enum ToFront {
     },
     /// From now on what the worker has of the peer's messages waits for the peer's own allowance, or
     /// doesn't any more.
-    HeldUp {
+    Throttled {
         /// The socket.
         connection: ConnectionId,
         /// Whether it does.
-        is_held_up: bool,
+        is_throttled: bool,
     },
     /// Close the socket with this code, once what was sent before has gone out. Answered
     /// with `Gone` once it is closed; what the peer sent meanwhile may still arrive.
@@ -123,9 +128,11 @@ pub enum ToFront {
 
 /// What a front-end judges a proof against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DoorAnswer {
+pub enum ReadPolicy {
     /// The space is not held here, or the worker couldn't tell.
-    NotHeld,
+    NotHosted,
+    /// The lookup failed. Retry.
+    Unavailable,
     /// A public space: whoever proves their key may come in.
     Public,
     /// A private space: a proof by its read key is asked for.

@@ -13,7 +13,7 @@ const A_TURN: usize = 128;
 
 /// Counts work on so many bytes towards this task's turn, and lets others run once it is over.
 /// Nothing is lost if the future is dropped.
-pub async fn worked_on(bytes: usize) {
+pub async fn consume_budget_for(bytes: usize) {
     for _ in 0..(bytes / A_STEP).min(A_TURN) {
         consume_budget().await;
     }
@@ -32,7 +32,7 @@ mod tests {
         let working = async {
             while !is_other_done.get() {
                 done.set(done.get() + 1);
-                worked_on(bytes).await;
+                consume_budget_for(bytes).await;
             }
         };
         let other = async {

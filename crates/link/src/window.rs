@@ -1,10 +1,10 @@
 //! The credit rule: how much of one connection may be under way.
 
-use crate::ROOM_AT_ONCE;
+use crate::CREDIT_BATCH;
 
 /// What one side has sent of a connection and not got back yet.
 ///
-/// A message may go when less than [`ROOM_AT_ONCE`] is outstanding, however big it is, or when
+/// A message may go when less than [`CREDIT_BATCH`] is outstanding, however big it is, or when
 /// it fits in what is left. So a message bigger than the window goes alone, but for what the
 /// other side is done with and hasn't said, and at most the window or one message and that is
 /// outstanding.
@@ -25,7 +25,7 @@ impl Window {
 
     /// Whether a message of `bytes` may go now.
     pub fn may_send(&self, bytes: usize) -> bool {
-        self.outstanding < ROOM_AT_ONCE || bytes <= self.size.saturating_sub(self.outstanding)
+        self.outstanding < CREDIT_BATCH || bytes <= self.size.saturating_sub(self.outstanding)
     }
 
     /// Counts a message that went.
@@ -53,12 +53,12 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::Window;
-    use crate::ROOM_AT_ONCE;
+    use crate::CREDIT_BATCH;
     use proptest::prelude::*;
     use std::collections::VecDeque;
 
     /// As small as may be, in windows of this many.
-    const UNIT: usize = ROOM_AT_ONCE;
+    const UNIT: usize = CREDIT_BATCH;
 
     #[test]
     fn a_message_bigger_than_the_window_goes_alone() {

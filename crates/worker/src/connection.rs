@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use engine::{Lane, Party, PeerId, PeerMessage};
 use futures::FutureExt;
-use link::channel::LinkSender;
+use link::LinkSender;
 use link::{ConnectionId, ToFront};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;

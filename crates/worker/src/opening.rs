@@ -8,7 +8,7 @@ use engine::Judge;
 use engine::rows::{Terms, WaitingRow};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use link::channel::LinkSender;
+use link::LinkSender;
 use link::{ConnectionId, ToFront};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::PeerMessage;
-use link::worked_on;
+use link::consume_budget_for;
 use minca_record::json::{Value, count_values};
 use minca_sync::envelope::{Envelope, Kind};
 use minca_sync::frame::Frame;
@@ -97,7 +97,7 @@ impl Parser {
             let scan = self.pool.run(from, cost, move || excess_memory(&bytes));
             scan.await.ok_or(ParseError::Panicked)?
         } else {
-            worked_on(length).await;
+            consume_budget_for(length).await;
             excess_memory(&bytes)
         };
         let admission = async {

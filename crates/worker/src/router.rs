@@ -4,9 +4,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use link::channel::{LinkReceiver, LinkSender};
-use link::message::DoorAnswer;
+use link::ReadPolicy;
 use link::{ConnectionId, ToFront, ToWorker};
+use link::{LinkReceiver, LinkSender};
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
 use tokio::sync::{mpsc, oneshot};
@@ -91,7 +91,10 @@ impl Router {
 
     fn heard(&mut self, message: ToWorker) {
         match message {
-            ToWorker::Ask { ask, space } => {
+            ToWorker::Lookup {
+                request: ask,
+                space,
+            } => {
                 tokio::spawn(answer(
                     Arc::clone(&self.shared),
                     self.to_front.clone(),
@@ -128,7 +131,7 @@ impl Router {
                     self.close(connection, Close::InternalError);
                 }
             }
-            ToWorker::Room { connection, bytes } => {
+            ToWorker::Credit { connection, bytes } => {
                 if let Some(connection) = self.connections.get(&connection) {
                     connection.took(bytes as usize);
                 }
@@ -138,7 +141,7 @@ impl Router {
                     connection.oversized();
                 }
             }
-            ToWorker::Gone { connection } => {
+            ToWorker::Closed { connection } => {
                 self.connections.remove(&connection);
             }
         }
@@ -230,12 +233,17 @@ async fn answer(
     let door = match door {
         Ok(Some(door)) => {
             door.read_key
-                .map_or(DoorAnswer::Public, |read_key| DoorAnswer::Private {
+                .map_or(ReadPolicy::Public, |read_key| ReadPolicy::Private {
                     read_key,
                 })
         }
         // Where the store can't tell, whoever asks hears nothing else (04 §5.3 step 6).
-        Ok(None) | Err(_) => DoorAnswer::NotHeld,
+        Ok(None) | Err(_) => ReadPolicy::NotHosted,
     };
-    let _ = to_front.send(ToFront::Door { ask, door }).await;
+    let _ = to_front
+        .send(ToFront::ReadPolicy {
+            request: ask,
+            policy: door,
+        })
+        .await;
 }

@@ -13,8 +13,8 @@ use engine::rows::{StoredVersion, Terms};
 use engine::{Count, Engine, Event, Memory, Millis, PeerId, PeerMessage};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
-use link::channel::LinkSender;
-use link::{ConnectionId, ToFront, worked_on};
+use link::LinkSender;
+use link::{ConnectionId, ToFront, consume_budget_for};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::close::Close;
@@ -325,7 +325,7 @@ impl SpaceTask {
             let Some(event) = event else {
                 continue;
             };
-            worked_on(weight_of(&event)).await;
+            consume_budget_for(weight_of(&event)).await;
             if self.handle(event).await == Next::End {
                 return self.inputs;
             }

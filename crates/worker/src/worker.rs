@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bucket::{Bucket, FlushPolicy, have_read_back};
-use link::channel::WorkerEnd;
+use link::WorkerEnd;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use store::{

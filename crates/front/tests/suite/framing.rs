@@ -1,7 +1,7 @@
 //! The WebSocket after admission, byte by byte (04 §4, RFC 6455).
 
 use crate::support::*;
-use link::{OUTBOUND_WINDOW, ROOM_AT_ONCE, ToFront, ToWorker, Window};
+use link::{CREDIT_BATCH, OUTBOUND_WINDOW, ToFront, ToWorker, Window};
 use std::collections::VecDeque;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -21,7 +21,7 @@ async fn binary_messages_go_both_ways_and_the_worker_hears_what_was_taken() {
         1,
         125,
         126,
-        ROOM_AT_ONCE - 253,
+        CREDIT_BATCH - 253,
         65_535,
         65_536,
         3_000_000,
@@ -30,11 +30,11 @@ async fn binary_messages_go_both_ways_and_the_worker_hears_what_was_taken() {
         host.worker.sends(connection, message.clone()).await;
         assert_eq!(client.read_binary().await, message);
         kept_back += size;
-        if kept_back >= ROOM_AT_ONCE {
+        if kept_back >= CREDIT_BATCH {
             let room = host
                 .worker
                 .hears_of(|message| match message {
-                    ToWorker::Room { bytes, .. } => Some(*bytes),
+                    ToWorker::Credit { bytes, .. } => Some(*bytes),
                     _ => None,
                 })
                 .await;
@@ -254,7 +254,7 @@ async fn a_worker_that_echoes_gives_every_message_back_in_order() {
         while echoed < MESSAGES {
             match worker.hears().await {
                 ToWorker::Message { bytes, .. } => waiting.push_back(bytes),
-                ToWorker::Room { bytes, .. } => window.returned(bytes as usize),
+                ToWorker::Credit { bytes, .. } => window.returned(bytes as usize),
                 _ => {}
             }
             while let Some(bytes) = waiting.pop_front_if(|bytes| window.may_send(bytes.len())) {

@@ -141,7 +141,7 @@ async fn one_answer_to_all_who_are_refused() {
 async fn what_is_no_space_is_asked_about_like_one() {
     let mut host = Host::start(|_| {}).await;
     refusal(&host, "nothing", 2, None, false).await;
-    assert!(matches!(host.worker.hears().await, ToWorker::Ask { .. }));
+    assert!(matches!(host.worker.hears().await, ToWorker::Lookup { .. }));
 }
 
 #[tokio::test]

@@ -131,7 +131,7 @@ async fn a_worker_without_room_is_a_socket_not_read() {
     eventually_eq!(host.metrics.message_memory.get(), 4 * size as i64);
     for n in 3..40 {
         let bytes = size as u32;
-        let room = ToFront::Room { connection, bytes };
+        let room = ToFront::Credit { connection, bytes };
         host.worker.says.send(room).await.unwrap();
         assert_eq!(host.worker.message().await[0], n);
     }
@@ -160,7 +160,7 @@ async fn what_the_host_holds_up_is_not_the_peers_silence() {
     // Far more than its times, in which it says nothing, and is not read.
     tokio::time::sleep(Duration::from_millis(2000)).await;
     let bytes = INBOUND_WINDOW as u32;
-    let room = ToFront::Room { connection, bytes };
+    let room = ToFront::Credit { connection, bytes };
     host.worker.says.send(room).await.unwrap();
     assert_eq!(host.worker.message().await, "waits for room");
     client.send_raw(&frame(FIN | BINARY, b"half")[7..]).await;
@@ -297,13 +297,13 @@ async fn full_of_what_a_peer_may_not_ask_yet_the_memory_is_freed_by_that_peer() 
     let (mut greedy, over) = host.admitted(2).await;
     greedy.send(FIN | BINARY, &vec![1; 2 << 20]).await;
     assert_eq!(host.worker.message().await.len(), 2 << 20);
-    let held_up = ToFront::HeldUp {
+    let held_up = ToFront::Throttled {
         connection: over,
-        is_held_up: true,
+        is_throttled: true,
     };
     host.worker.says.send(held_up).await.unwrap();
     // What was under way before goes on.
-    let room = ToFront::Room {
+    let room = ToFront::Credit {
         connection: over,
         bytes: 1,
     };

@@ -12,7 +12,7 @@ use super::limits::LimitsConfig;
 use super::settings::{Config, ProxyConfig};
 
 /// Bytes. Well above the amount that a front-end acknowledges at once.
-const MIN_SEND_QUEUE: usize = 8 * link::ROOM_AT_ONCE;
+const MIN_SEND_QUEUE: usize = 8 * link::CREDIT_BATCH;
 
 impl Config {
     /// What a front-end is run with, but for routes of one's own and suspended addresses.

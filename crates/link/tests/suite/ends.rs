@@ -1,12 +1,11 @@
 //! The two ends behave alike over a channel and over a stream.
 
 use bytes::Bytes;
-use link::channel::TrySendError;
-use link::{ConnectionId, FrontEnd, LinkDown, ToFront, ToWorker, WorkerEnd, encoded};
-use tokio::io::AsyncWriteExt;
+use link::TrySendError;
+use link::{ConnectionId, FrontEnd, LinkDown, ToFront, ToWorker, WorkerEnd};
 
 fn gone(number: u64) -> ToWorker {
-    ToWorker::Gone {
+    ToWorker::Closed {
         connection: ConnectionId(number),
     }
 }
@@ -74,26 +73,8 @@ async fn a_channel_carries_messages_in_order() {
 }
 
 #[tokio::test]
-async fn a_stream_carries_messages_in_order() {
-    messages_arrive_in_order_both_ways(encoded::pair()).await;
-}
-
-#[tokio::test]
 async fn a_channel_ends_with_the_front_end() {
     a_front_end_that_goes_is_heard_of(link::pair()).await;
-}
-
-#[tokio::test]
-async fn a_stream_ends_with_the_front_end() {
-    a_front_end_that_goes_is_heard_of(encoded::pair()).await;
-}
-
-#[tokio::test]
-async fn bytes_that_are_no_message_take_the_link_down() {
-    let (mut raw, stream) = tokio::io::duplex(1024);
-    let mut worker = encoded::worker_end(stream);
-    raw.write_all(&[0, 0, 0, 2, 99, 99]).await.unwrap();
-    assert_eq!(worker.recv().await, None);
 }
 
 #[tokio::test]
@@ -107,5 +88,5 @@ async fn a_full_link_says_so() {
         }
     };
     assert_eq!(back, TrySendError::Full(gone(sent)));
-    assert_eq!(sent, link::channel::LINK_QUEUE as u64);
+    assert_eq!(sent, link::LINK_QUEUE as u64);
 }

@@ -7,4 +7,3 @@
 )]
 
 mod ends;
-mod wire;

@@ -162,7 +162,7 @@ impl SpaceTask {
                 let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
                 say(
                     &self.to_front,
-                    ToFront::Room {
+                    ToFront::Credit {
                         connection: connection_of(peer),
                         bytes,
                     },
@@ -177,9 +177,9 @@ impl SpaceTask {
                 }
             }
             Effect::HeldUp { peer, is_held_up } => {
-                let held_up = ToFront::HeldUp {
+                let held_up = ToFront::Throttled {
                     connection: connection_of(peer),
-                    is_held_up,
+                    is_throttled: is_held_up,
                 };
                 say(&self.to_front, held_up).await;
             }

@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity, tcp};
-use link::channel::LinkSender;
-use link::{ConnectionId, DoorAnswer, ToFront, ToWorker, WorkerEnd, encoded};
+use link::LinkSender;
+use link::{ConnectionId, ReadPolicy, ToFront, ToWorker, WorkerEnd};
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::signing::SigningKey;
@@ -87,10 +87,10 @@ impl Worker {
         let (tell, heard) = mpsc::channel(100_000);
         let sender = says.clone();
         let doors = HashMap::from([
-            (public_space(), DoorAnswer::Public),
+            (public_space(), ReadPolicy::Public),
             (
                 private_space(),
-                DoorAnswer::Private {
+                ReadPolicy::Private {
                     read_key: read_key().did(),
                 },
             ),
@@ -98,9 +98,12 @@ impl Worker {
         let task = tokio::spawn(async move {
             while let Some(message) = hears.recv().await {
                 let answer = match &message {
-                    ToWorker::Ask { ask, space } if habits.answers => Some(ToFront::Door {
-                        ask: *ask,
-                        door: doors.get(space).copied().unwrap_or(DoorAnswer::NotHeld),
+                    ToWorker::Lookup {
+                        request: ask,
+                        space,
+                    } if habits.answers => Some(ToFront::ReadPolicy {
+                        request: *ask,
+                        policy: doors.get(space).copied().unwrap_or(ReadPolicy::NotHosted),
                     }),
                     ToWorker::Admit { connection, .. } => match habits.admits {
                         Admits::All => Some(ToFront::Admitted {
@@ -113,7 +116,7 @@ impl Worker {
                         Admits::Silently => None,
                     },
                     ToWorker::Message { connection, bytes } if habits.gives_room => {
-                        Some(ToFront::Room {
+                        Some(ToFront::Credit {
                             connection: *connection,
                             bytes: bytes.len() as u32,
                         })
@@ -161,7 +164,7 @@ impl Worker {
 
     pub async fn gone(&mut self) -> ConnectionId {
         self.hears_of(|message| match message {
-            ToWorker::Gone { connection } => Some(*connection),
+            ToWorker::Closed { connection } => Some(*connection),
             _ => None,
         })
         .await
@@ -202,7 +205,7 @@ impl Host {
         let address = listener.local_addr().unwrap();
         let mut config = FrontConfig::default();
         change(&mut config);
-        let (front, worker) = encoded::pair();
+        let (front, worker) = link::pair();
         let metrics = FrontMetrics::register(&prometheus::Registry::new()).unwrap();
         let identity = HostIdentity::of(key(1));
         let node = identity.did.to_string();

@@ -3,7 +3,7 @@
 use hosting::names::{CARRY_CLOSED, PASSES};
 use hosting::pass::{pass_body, pass_key};
 use hosting::subscription::SubscriptionId;
-use link::{ConnectionId, DoorAnswer, ToFront};
+use link::{ConnectionId, ReadPolicy, ToFront};
 use minca_access::keys;
 use minca_record::derive::SpaceKey;
 use minca_record::json::{Object, Value};
@@ -115,7 +115,7 @@ async fn every_form_of_pass_admits_readers_on_the_constitutions_key() {
         let read_key = *club.read_key().unwrap();
         assert_eq!(
             carrier.host.front.door(100 + n, club.id()).await,
-            DoorAnswer::Private { read_key }
+            ReadPolicy::Private { read_key }
         );
     }
 }
@@ -131,7 +131,7 @@ async fn a_space_is_served_as_soon_as_its_pass_is_acknowledged() {
         carrier.write(n, &account, &pass).await;
         assert_eq!(
             carrier.host.front.door(1_000 + n, club.id()).await,
-            DoorAnswer::Public
+            ReadPolicy::Public
         );
     }
 }

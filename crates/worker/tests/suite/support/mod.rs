@@ -13,7 +13,7 @@ use testkit::pen;
 use ::store::{Holder, Lease, NewSpace, Shard, SqliteStore, TakeLease};
 use bucket::{Bucket, FolderStore, Objects};
 use bytes::Bytes;
-use link::{ConnectionId, DoorAnswer, FrontEnd, ToFront, ToWorker};
+use link::{ConnectionId, FrontEnd, ReadPolicy, ToFront, ToWorker};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -259,10 +259,14 @@ impl Front {
     }
 
     /// What a proof for a space is judged against.
-    pub async fn door(&mut self, ask: u64, space: ContentId) -> DoorAnswer {
-        self.say(ToWorker::Ask { ask, space }).await;
+    pub async fn door(&mut self, ask: u64, space: ContentId) -> ReadPolicy {
+        self.say(ToWorker::Lookup {
+            request: ask,
+            space,
+        })
+        .await;
         match self.next(ask).await {
-            ToFront::Door { door, .. } => door,
+            ToFront::ReadPolicy { policy: door, .. } => door,
             other => panic!("expected a door, got {other:?}"),
         }
     }
@@ -277,7 +281,7 @@ impl Front {
 
     pub async fn gone(&mut self, connection: u64) {
         let connection = ConnectionId(connection);
-        self.say(ToWorker::Gone { connection }).await;
+        self.say(ToWorker::Closed { connection }).await;
     }
 
     pub async fn say(&mut self, message: ToWorker) {
@@ -321,15 +325,16 @@ impl Front {
             let message = timeout(wait, self.end.recv()).await.ok()?;
             let message = message.expect("the link is up");
             let of = match &message {
-                ToFront::Door { ask, .. } => ConnectionId(*ask),
-                ToFront::Room { .. } | ToFront::HeldUp { .. } => continue,
+                ToFront::ReadPolicy { request: ask, .. } => ConnectionId(*ask),
+                ToFront::Credit { .. } | ToFront::Throttled { .. } => continue,
                 ToFront::Admitted { connection }
+                | ToFront::NotOwner { connection }
                 | ToFront::Refused { connection, .. }
                 | ToFront::Close { connection, .. } => *connection,
                 ToFront::Send { connection, bytes }
                 | ToFront::SendPriority { connection, bytes } => {
                     let (connection, bytes) = (*connection, bytes.len() as u32);
-                    self.say(ToWorker::Room { connection, bytes }).await;
+                    self.say(ToWorker::Credit { connection, bytes }).await;
                     connection
                 }
             };
