@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use api::hosting::SweepReport;
 use clap::Parser;
 use holdfast::admin_client::AdminClient;
 use holdfast::host::LinkKind;
 use holdfast::restore;
-use holdfast::subscriptions::SweepReport;
 use hosting::names::PASSES;
 use hyper::Method;
 use member::client::{Connection, Options};

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use api::hosting::{Hosting, ServiceParts, SpacesChanged, SubscriptionService};
 use bucket::{Bucket, BucketError, ProbeError};
 use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity};
 use hosting::policy::Policy;
@@ -28,7 +29,6 @@ use crate::metrics_server::{LateRoutes, MetricsServer, NotReady, ReadyCheck, ser
 use crate::open_bucket::{OpenBucketError, open_bucket};
 use crate::ownership::{self, Mismatch};
 use crate::private_file;
-use crate::subscriptions::{self, Hosting, SpacesChanged, Upkeep, UpkeepParts};
 
 mod rollback;
 
@@ -113,7 +113,7 @@ pub struct Host {
     address_file: PathBuf,
     front: FrontHandle,
     worker: Arc<Worker>,
-    upkeep: Option<Arc<Upkeep>>,
+    upkeep: Option<Arc<SubscriptionService>>,
     jobs: Runner,
     database: Database,
     bucket: Bucket,
@@ -169,11 +169,13 @@ impl Host {
         let addresses = AddressList::start(Arc::clone(database.hosting())).await?;
         let addresses = Arc::new(addresses);
         let token_file = config.data.join(admin::TOKEN_FILE);
-        let token =
-            AdminToken::make(&token_file, random()?).map_err(|source| HostError::Token {
+        let token = AdminToken::new(random()?);
+        private_file::write(&token_file, token.as_str().as_bytes()).map_err(|source| {
+            HostError::Token {
                 path: token_file,
                 source,
-            })?;
+            }
+        })?;
         let address_of = |address: std::io::Result<SocketAddr>, asked| address.unwrap_or(asked);
         let listening = address_of(listener.local_addr(), config.listen);
         let admin_listening = address_of(admin_listener.local_addr(), config.admin_listen);
@@ -234,7 +236,7 @@ impl Host {
         let worker = Arc::new(worker);
         let hosting = match policy {
             Some(policy) => {
-                let upkeep = UpkeepParts {
+                let upkeep = ServiceParts {
                     store: Arc::clone(database.hosting()),
                     bucket: documents,
                     secret: host_key::bucket_secret_in(&config.host_key_file())?,
@@ -251,11 +253,11 @@ impl Host {
             }
             None => None,
         };
-        let upkeep = hosting.as_ref().map(|hosting| Arc::clone(&hosting.upkeep));
+        let upkeep = hosting.as_ref().map(|hosting| Arc::clone(&hosting.service));
         let extra_routes = hosting.map(|hosting| {
-            let routes = subscriptions::routes(hosting, &config.hosting);
+            let routes = api::hosting::routes(hosting, &config.hosting.api());
             match config.hosting.is_free_for_all() {
-                true => subscriptions::local_only(routes),
+                true => api::hosting::local_only(routes),
                 false => routes,
             }
         });
@@ -277,7 +279,7 @@ impl Host {
             hosting: Arc::clone(database.hosting()),
             audit: Arc::clone(database.audit()),
             addresses: Arc::clone(&addresses),
-            upkeep: upkeep.clone(),
+            service: upkeep.clone(),
             clock: seconds_since_1970,
         };
         late.admin.come(admin::routes(admin, token));

@@ -25,7 +25,7 @@ pub mod pretty_json;
 mod private_file;
 pub mod replay;
 pub mod restore;
-pub mod space_file;
-pub mod subscriptions;
 pub mod telemetry;
 pub mod verify;
+
+pub use api::space_file;

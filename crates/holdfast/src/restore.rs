@@ -19,7 +19,6 @@ use crate::database::Database;
 use crate::host_key::bucket_secret_in;
 use crate::open_bucket::open_bucket;
 use crate::ownership::{self, Purpose};
-use crate::subscriptions;
 
 /// Spaces written to the database in one step.
 const PAGE: usize = 500;
@@ -235,7 +234,7 @@ impl<'a> Merge<'a> {
         // After the spaces, so that a subscription does not create an empty one.
         let secret = bucket_secret_in(&self.config.host_key_file())?;
         let (hosting, now) = (&**self.database.hosting(), seconds_since_1970());
-        let merged = subscriptions::restore(hosting, self.bucket, &secret, now).await?;
+        let merged = api::hosting::restore(hosting, self.bucket, &secret, now).await?;
         restored.subscriptions = merged.listed;
         restored.lost_subscriptions = merged.lost;
         restored.unreadable += merged.unreadable;

@@ -134,6 +134,20 @@ pub struct HostingConfig {
 }
 
 impl HostingConfig {
+    /// The settings of the hosting API.
+    pub fn api(&self) -> api::hosting::Settings {
+        api::hosting::Settings {
+            name: self.name.clone(),
+            price: self.price.clone(),
+            terms: self.terms.clone(),
+            requests_per_minute: self.requests_per_minute,
+            failures_per_minute: self.failures_per_minute,
+            bad_signatures_per_minute: self.bad_signatures_per_minute,
+            carry_calls_per_hour: self.carry_calls_per_hour,
+            new_subscriptions_per_day: self.new_subscriptions_per_day,
+        }
+    }
+
     /// Whether any account can subscribe without paying. Allowed on loopback only.
     pub fn is_free_for_all(&self) -> bool {
         self.enabled && self.free && self.accounts.is_empty()

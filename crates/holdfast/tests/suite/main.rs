@@ -12,5 +12,4 @@ mod explain;
 mod host_key;
 mod metrics_server;
 mod replay;
-mod subscriptions;
 mod telemetry;

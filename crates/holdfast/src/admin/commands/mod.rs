@@ -18,8 +18,8 @@ use super::{
 };
 use crate::carry::client;
 use crate::config::{Config, ConfigArgs};
-use crate::subscriptions::SweepReport;
 use amounts::Quota;
+use api::hosting::SweepReport;
 use told::Told;
 
 /// What to ask.

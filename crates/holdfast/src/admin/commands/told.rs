@@ -11,7 +11,7 @@ use crate::admin::{
     AuditView, PassedView, RoomView, SpaceView, Standing, SubscriptionDetails, SubscriptionView,
     SuspendedKind, SuspendedView,
 };
-use crate::subscriptions::SweepReport;
+use api::hosting::SweepReport;
 
 /// How an answer is told to people: one or more lines, without the last line break.
 pub(super) trait Told {

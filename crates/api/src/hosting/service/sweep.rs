@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use store::{StoreError, SubscriptionChange, Written};
 use utoipa::ToSchema;
 
-use super::{Failures, PAGE, Upkeep};
+use super::{Failures, PAGE, SubscriptionService};
 
 /// What a sweep came to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -25,7 +25,7 @@ pub struct SweepReport {
     pub unexplained: u64,
 }
 
-impl Upkeep {
+impl SubscriptionService {
     /// Ends what lapsed. Two at once do no harm.
     ///
     /// # Errors

@@ -1,18 +1,19 @@
 //! What devices ask about their subscriptions, over a socket, with the vectors of part 08.
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "test code")]
 
-mod attaching;
+mod attach;
 mod job_isolation;
-mod own;
+mod space;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use api::hosting::Settings;
+use api::hosting::{Hosting, ServiceParts, SubscriptionService, routes};
 use bucket::{Bucket, FolderStore};
 use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity};
-use holdfast::config::HostingConfig;
-use holdfast::subscriptions::{Hosting, Upkeep, UpkeepParts, routes};
 use hosting::document::BucketSecret;
 use hosting::policy::Policy;
 use hosting::request::Request;
@@ -42,15 +43,11 @@ fn key(name: &str) -> SigningKey {
     identity_key(&base64url::decode(seed.as_str().unwrap()).unwrap())
 }
 
-fn settings() -> HostingConfig {
-    HostingConfig {
-        enabled: true,
+fn settings() -> Settings {
+    Settings {
         name: "Example \"hosting\"".to_owned(),
-        free: false,
-        accounts: Vec::new(),
         price: "$4 a month".to_owned(),
         terms: "https://host.example/terms".to_owned(),
-        grace_days: 30,
         requests_per_minute: 60,
         failures_per_minute: 120,
         bad_signatures_per_minute: 20,
@@ -62,25 +59,25 @@ fn settings() -> HostingConfig {
 struct Host {
     address: SocketAddr,
     store: Arc<SqliteStore>,
-    upkeep: Arc<Upkeep>,
+    service: Arc<SubscriptionService>,
     _front: FrontHandle,
     _link: Box<dyn std::any::Any>,
     folder: TempDir,
 }
 
 impl Host {
-    async fn start(settings: &HostingConfig) -> Host {
+    async fn start(settings: &Settings) -> Host {
         Host::with(settings, Policy::paid(), || NOW).await
     }
 
-    async fn with(settings: &HostingConfig, policy: Policy, clock: fn() -> u64) -> Host {
+    async fn with(settings: &Settings, policy: Policy, clock: fn() -> u64) -> Host {
         let folder = tempfile::tempdir().unwrap();
         let store = SqliteStore::open(&folder.path().join("data")).await;
         let store = Arc::new(store.unwrap());
         let objects = FolderStore::open(folder.path().join("bucket"), "host").await;
         let seed = vectors()["keys"]["host"]["seed_base64url"].clone();
         let seed = base64url::decode_exact(seed.as_str().unwrap()).unwrap();
-        let upkeep = UpkeepParts {
+        let service = ServiceParts {
             store: Arc::clone(&store) as Arc<dyn HostingStore>,
             bucket: Bucket::new(Arc::new(objects.unwrap()), "").unwrap(),
             secret: BucketSecret::of_host(&seed),
@@ -93,11 +90,11 @@ impl Host {
             has_others: false,
             spaces_changed: Box::new(|| Box::pin(async {})),
         };
-        upkeep.retention.read().await.unwrap();
+        service.retention.read().await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let hosting = Hosting::start(upkeep, key("host"));
-        let upkeep = Arc::clone(&hosting.upkeep);
+        let hosting = Hosting::start(service, key("host"));
+        let service = Arc::clone(&hosting.service);
         let config = FrontConfig {
             extra_routes: Some(routes(hosting, settings)),
             ..FrontConfig::default()
@@ -109,7 +106,7 @@ impl Host {
         Host {
             address,
             store,
-            upkeep,
+            service,
             _front: Front::start(listeners, config, identity, front_end, metrics),
             _link: Box::new(worker_end),
             folder,
@@ -318,7 +315,7 @@ async fn a_body_has_an_end() {
 
 #[tokio::test]
 async fn only_the_overall_rate_limit_applies_to_valid_status_reads() {
-    let settings = HostingConfig {
+    let settings = Settings {
         requests_per_minute: 20,
         failures_per_minute: 3,
         bad_signatures_per_minute: 2,

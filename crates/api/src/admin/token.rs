@@ -1,15 +1,12 @@
 //! The token that every call of the operator shows.
 
-use std::path::Path;
-
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use minca_record::base64url;
 
-use super::refusal::Refusal;
-use crate::private_file;
+use super::error::AdminError;
 
 /// The token's file in the data folder.
 pub const TOKEN_FILE: &str = "admin.token";
@@ -23,14 +20,14 @@ pub const ADDRESS_FILE: &str = "admin.address";
 pub struct AdminToken(String);
 
 impl AdminToken {
-    /// Makes a token of random bytes and keeps it where only its owner can read it.
-    ///
-    /// # Errors
-    /// The file's.
-    pub fn make(path: &Path, random: [u8; 32]) -> std::io::Result<AdminToken> {
-        let token = base64url::encode(&random);
-        private_file::write(path, token.as_bytes())?;
-        Ok(AdminToken(token))
+    /// Encodes `secret` as a token.
+    pub fn new(secret: [u8; 32]) -> AdminToken {
+        AdminToken(base64url::encode(&secret))
+    }
+
+    /// The bearer token.
+    pub fn as_str(&self) -> &str {
+        &self.0
     }
 
     /// Whether a request shows it. Compared in a time that tells nothing.
@@ -54,10 +51,10 @@ pub(super) async fn check(
     State(token): State<AdminToken>,
     request: Request,
     next: Next,
-) -> Result<Response, Refusal> {
+) -> Result<Response, AdminError> {
     if token.is_shown(request.headers()) {
         return Ok(next.run(request).await);
     }
     let why = format!("expected the token of the data folder's {TOKEN_FILE} as a bearer");
-    Err(Refusal::new(StatusCode::UNAUTHORIZED, why))
+    Err(AdminError::new(StatusCode::UNAUTHORIZED, why))
 }

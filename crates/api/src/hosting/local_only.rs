@@ -15,7 +15,7 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, Version};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 
-use super::answer::{Refusal, with_route};
+use super::response::{ApiError, with_route};
 
 /// Headers that proxies and tunnels add, besides those with `forwarded` in their name.
 const PROXY_HEADERS: [&str; 8] = [
@@ -46,7 +46,7 @@ async fn reject_remote(State(warning): State<Arc<Once>>, request: Request, next:
     );
     warning.call_once(|| tracing::warn!("rejected a hosting request (logged once): {message}"));
     // Never a signed status: clients drop a host that reports no subscription (06 §4).
-    let refusal = Refusal::new(StatusCode::FORBIDDEN, message);
+    let refusal = ApiError::new(StatusCode::FORBIDDEN, message);
     with_route(refusal.into_response(), "host")
 }
 

@@ -1,6 +1,5 @@
 //! Merges the bucket's subscriptions into a database that was lost or rolled back (08 §15, step 1).
 
-use anyhow::Result;
 use bucket::{Bucket, BucketError, SubscriptionBackup};
 use futures::StreamExt;
 use hosting::attach::open_carry;
@@ -10,12 +9,23 @@ use hosting::reasons::End;
 use hosting::subscription::{Subscription, SubscriptionId};
 use store::{HostingStore, NewSpace, StoreError, SubscriptionChange, Written};
 
-use super::carrying::TRIES;
+use super::attach::TRIES;
 
 /// Subscriptions written to the database in one step.
 const PAGE: usize = 500;
 
-/// What became of them.
+/// Why a restore stopped. Running it again is safe.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The database failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The bucket failed.
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+}
+
+/// The outcome of a restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RestoredSubscriptions {
     /// Those that the bucket has.
@@ -36,7 +46,7 @@ pub async fn restore(
     bucket: &Bucket,
     secret: &BucketSecret,
     now: u64,
-) -> Result<RestoredSubscriptions> {
+) -> Result<RestoredSubscriptions, RestoreError> {
     let mut restored = RestoredSubscriptions::default();
     let mut page = Vec::new();
     let mut listed = bucket.list_subscriptions(secret);
@@ -68,7 +78,7 @@ async fn merge_page(
     store: &dyn HostingStore,
     page: &[(Subscription, Option<NewSpace>)],
     now: u64,
-) -> Result<u64> {
+) -> Result<u64, StoreError> {
     for (backup, _) in page {
         let is_hosted_unpaid = backup.asks_by().is_some() && backup.paid_until == 0;
         if is_hosted_unpaid && store.subscription(&backup.id).await?.is_none() {

@@ -12,59 +12,59 @@ use worker::CarryError;
 
 /// Why a call isn't done. What is said may name whom it is about: the operator alone reads it.
 #[derive(Clone, Debug)]
-pub(super) struct Refusal {
+pub(super) struct AdminError {
     pub(super) status: StatusCode,
     pub(super) why: String,
 }
 
-impl Refusal {
-    pub(super) fn new(status: StatusCode, why: impl ToString) -> Refusal {
-        Refusal {
+impl AdminError {
+    pub(super) fn new(status: StatusCode, why: impl ToString) -> AdminError {
+        AdminError {
             status,
             why: why.to_string(),
         }
     }
 
     /// What is asked is none.
-    pub(super) fn bad(why: impl ToString) -> Refusal {
-        Refusal::new(StatusCode::UNPROCESSABLE_ENTITY, why)
+    pub(super) fn invalid(why: impl ToString) -> AdminError {
+        AdminError::new(StatusCode::UNPROCESSABLE_ENTITY, why)
     }
 
     /// What is asked about isn't here.
-    pub(super) fn not_here(why: &str) -> Refusal {
-        Refusal::new(StatusCode::NOT_FOUND, why)
+    pub(super) fn not_found(why: &str) -> AdminError {
+        AdminError::new(StatusCode::NOT_FOUND, why)
     }
 
     /// The host can't do it now.
-    pub(super) fn not_now(why: impl ToString) -> Refusal {
-        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why)
+    pub(super) fn unavailable(why: impl ToString) -> AdminError {
+        AdminError::new(StatusCode::SERVICE_UNAVAILABLE, why)
     }
 }
 
-impl From<StoreError> for Refusal {
-    fn from(error: StoreError) -> Refusal {
+impl From<StoreError> for AdminError {
+    fn from(error: StoreError) -> AdminError {
         tracing::error!(%error, "the operator's call failed");
-        Refusal::not_now(error)
+        AdminError::unavailable(error)
     }
 }
 
-impl From<CarryError> for Refusal {
-    fn from(error: CarryError) -> Refusal {
+impl From<CarryError> for AdminError {
+    fn from(error: CarryError) -> AdminError {
         match error {
             CarryError::Store(error) => error.into(),
-            CarryError::NotHere | CarryError::IsReadBack => Refusal::not_now(error),
+            CarryError::NotHere | CarryError::IsReadBack => AdminError::unavailable(error),
         }
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for AdminError {
     fn into_response(self) -> Response {
         (self.status, format!("{}\n", self.why)).into_response()
     }
 }
 
 /// The same for all calls: what is asked wrongly is refused before a call's own code is reached.
-impl IntoResponses for Refusal {
+impl IntoResponses for AdminError {
     fn responses() -> BTreeMap<String, RefOr<Described>> {
         let text = ContentBuilder::new().schema(Some(String::schema()));
         let text = text.build();

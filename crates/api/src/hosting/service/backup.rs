@@ -8,29 +8,29 @@ use hosting::subscription::SubscriptionId;
 use jobs::{Error, Job, Next};
 use store::StoreError;
 
-use super::{POLL_INTERVAL, Upkeep};
-use crate::subscriptions::restoring::merge_backup;
+use super::{POLL_INTERVAL, SubscriptionService};
+use crate::hosting::restore::merge_backup;
 
 /// Without other processes, every change triggers a scan and polling is only a fallback.
 const LOCAL_POLL_INTERVAL: Duration = Duration::from_secs(300);
 
-pub(super) fn spawn(upkeep: &Arc<Upkeep>) {
-    let (runner, scans) = (&upkeep.runner, &upkeep.parts.due);
+pub(super) fn spawn(service: &Arc<SubscriptionService>) {
+    let (runner, scans) = (&service.runner, &service.parts.due);
     let job = Job::new("subscription_backup")
         .concurrency(4)
         .timeout(Duration::from_secs(300));
-    runner.spawn(job, &upkeep.backups, Arc::clone(upkeep), back_up);
+    runner.spawn(job, &service.backups, Arc::clone(service), back_up);
     runner.spawn(
         Job::new("subscription_scan"),
         scans,
-        Arc::clone(upkeep),
+        Arc::clone(service),
         scan,
     );
     scans.trigger(());
 }
 
-async fn scan(upkeep: Arc<Upkeep>, (): ()) -> Result<Next, Error> {
-    let parts = &upkeep.parts;
+async fn scan(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Error> {
+    let parts = &service.parts;
     if !(parts.is_in_charge)() {
         return Ok(Next::After(POLL_INTERVAL));
     }
@@ -46,12 +46,12 @@ async fn scan(upkeep: Arc<Upkeep>, (): ()) -> Result<Next, Error> {
     } else {
         LOCAL_POLL_INTERVAL
     };
-    Ok(upkeep.backups.refill(interval, find).await?)
+    Ok(service.backups.refill(interval, find).await?)
 }
 
 /// Writes the subscription's current revision, or deletes its document if it was swept.
-async fn back_up(upkeep: Arc<Upkeep>, id: SubscriptionId) -> Result<Next, Error> {
-    let parts = &upkeep.parts;
+async fn back_up(service: Arc<SubscriptionService>, id: SubscriptionId) -> Result<Next, Error> {
+    let parts = &service.parts;
     let (store, bucket, secret) = (&*parts.store, &parts.bucket, &parts.secret);
     if !(parts.is_in_charge)() {
         // The scan finds it again if leadership returns.
@@ -60,7 +60,7 @@ async fn back_up(upkeep: Arc<Upkeep>, id: SubscriptionId) -> Result<Next, Error>
     }
     let Some(subscription) = store.subscription(&id).await? else {
         let swept = store
-            .documents_to_delete(upkeep.backups.scan_limit())
+            .documents_to_delete(service.backups.scan_limit())
             .await?;
         if let Some((_, revision)) = swept.into_iter().find(|(swept, _)| *swept == id) {
             delete_document(store, bucket, secret, &id, revision).await?;
@@ -75,13 +75,13 @@ async fn back_up(upkeep: Arc<Upkeep>, id: SubscriptionId) -> Result<Next, Error>
     if document_subscription(store, bucket, secret, nonce, &subscription).await? {
         return Ok(Next::Done);
     }
-    match upkeep.reconcile(&id).await? {
+    match service.reconcile(&id).await? {
         true => Ok(Next::Continue),
         false => Err("a subscription changed during its backup".into()),
     }
 }
 
-impl Upkeep {
+impl SubscriptionService {
     /// Merges a subscription's backup into its row. Returns whether the row changed.
     pub(super) async fn reconcile(&self, id: &SubscriptionId) -> Result<bool, Error> {
         let parts = &self.parts;

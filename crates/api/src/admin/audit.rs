@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use store::AuditEntry;
 use utoipa::{IntoParams, ToSchema};
 
-use super::refusal::Refusal;
+use super::error::AdminError;
 use super::{Admin, PAGE};
 
 /// A call that changed something, or was to.
@@ -58,11 +58,11 @@ pub(super) struct AuditPage {
 }
 
 /// Calls that changed something, the latest first: at most 500.
-#[utoipa::path(get, path = "/admin/audit", responses((status = OK, body = Vec<AuditView>), Refusal))]
+#[utoipa::path(get, path = "/admin/audit", responses((status = OK, body = Vec<AuditView>), AdminError))]
 pub(super) async fn audit(
     State(admin): State<Arc<Admin>>,
     Query(page): Query<AuditPage>,
-) -> Result<Json<Vec<AuditView>>, Refusal> {
+) -> Result<Json<Vec<AuditView>>, AdminError> {
     let calls = admin.audit.audited_calls(page.before, PAGE).await?;
     Ok(Json(calls.into_iter().map(AuditView::from).collect()))
 }

@@ -14,20 +14,20 @@ use hosting::subscription::SubscriptionId;
 use store::{AcceptedRequest, NewSpace, SubscriptionChange, Suspended, Written};
 use tokio::time::Instant;
 
-use super::answer::Refusal;
-use super::calls::Calls;
+use super::response::ApiError;
+use super::handler::Handler;
 
 /// How often a change is decided anew where others change the same subscription.
 pub(super) const TRIES: u32 = 8;
 
-impl Calls {
+impl Handler {
     /// Attaches the carry space that the body has the invite to.
     pub(super) async fn attach(
         self: &Arc<Self>,
         signed: &SignedRequest,
         body: &Bytes,
         from: AddressKey,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let Some(request) = self.accept(Call::Attach, signed).await? else {
             return Ok(());
         };
@@ -59,23 +59,23 @@ impl Calls {
             }
             if replaces.is_none() {
                 let made = self.limits().made.take(from, Instant::now());
-                made.map_err(Refusal::too_many)?;
+                made.map_err(ApiError::too_many)?;
             }
             let change = SubscriptionChange {
                 request: Some(&request),
                 asked: Some(&NewSpace::from(&carry_space.constitution)),
-                delete_at: self.hosting.upkeep.deadline(End::Replaced),
+                delete_at: self.hosting.service.deadline(End::Replaced),
                 ..SubscriptionChange::new(&subscription, replaces)
             };
             if self.hosting.store.write_subscription(&change).await? != Written::Changed {
                 return Ok(());
             }
         }
-        Err(Refusal::unavailable())
+        Err(ApiError::unavailable())
     }
 
     /// Takes a subscription's carry space from it. The subscription and its date stay.
-    pub(super) async fn detach(self: &Arc<Self>, signed: &SignedRequest) -> Result<(), Refusal> {
+    pub(super) async fn detach(self: &Arc<Self>, signed: &SignedRequest) -> Result<(), ApiError> {
         let Some(request) = self.accept(Call::Detach, signed).await? else {
             return Ok(());
         };
@@ -91,14 +91,14 @@ impl Calls {
             };
             let change = SubscriptionChange {
                 request: Some(&request),
-                delete_at: self.hosting.upkeep.deadline(End::Detached),
+                delete_at: self.hosting.service.deadline(End::Detached),
                 ..SubscriptionChange::new(&subscription, replaces)
             };
             if store.write_subscription(&change).await? != Written::Changed {
                 return Ok(());
             }
         }
-        Err(Refusal::unavailable())
+        Err(ApiError::unavailable())
     }
 
     /// Whether a signed request is to be done: what it is to be remembered by, or `None` for one that
@@ -107,7 +107,7 @@ impl Calls {
         &self,
         call: Call,
         signed: &SignedRequest,
-    ) -> Result<Option<AcceptedRequest>, Refusal> {
+    ) -> Result<Option<AcceptedRequest>, ApiError> {
         let now = (self.hosting.clock)();
         let remembered = self.hosting.store.has_accepted(&signed.replay_key, now);
         let remembered = match remembered.await {
@@ -117,10 +117,10 @@ impl Calls {
         };
         let remember_until = match Repeat::of(call, signed, remembered) {
             Repeat::Answer | Repeat::AnswerStatus => return Ok(None),
-            Repeat::Refuse(503) => return Err(Refusal::unavailable()),
+            Repeat::Refuse(503) => return Err(ApiError::unavailable()),
             Repeat::Refuse(status) => {
                 let status = StatusCode::from_u16(status).unwrap_or(StatusCode::CONFLICT);
-                return Err(Refusal::new(status, "this was asked for before"));
+                return Err(ApiError::new(status, "this was asked for before"));
             }
             Repeat::Do { remember_until } => remember_until,
         };
@@ -128,7 +128,7 @@ impl Calls {
             .limits()
             .carried
             .take(signed.subscription, Instant::now());
-        may_ask.map_err(Refusal::too_many)?;
+        may_ask.map_err(ApiError::too_many)?;
         Ok(Some(AcceptedRequest {
             key: signed.replay_key,
             now,
@@ -139,26 +139,26 @@ impl Calls {
     /// Returns once what was changed is as lasting as it can be: nobody is served who shouldn't be, and
     /// the bucket has it (08 §14.2). So too for a request that comes again, since the first may have
     /// been told that this isn't so.
-    pub(super) async fn settle(&self, id: &SubscriptionId) -> Result<(), Refusal> {
+    pub(super) async fn settle(&self, id: &SubscriptionId) -> Result<(), ApiError> {
         let Some(subscription) = self.hosting.store.subscription(id).await? else {
             return Ok(());
         };
-        let upkeep = &self.hosting.upkeep;
-        let mut is_settled = upkeep.settle(id, subscription.revision).await;
+        let service = &self.hosting.service;
+        let mut is_settled = service.settle(id, subscription.revision).await;
         if is_settled && let Some(carry) = &subscription.carry {
             // A carry space that was attached before may already hold acknowledged passes.
-            is_settled = upkeep.wait_for_passes(&carry.space).await;
+            is_settled = service.wait_for_passes(&carry.space).await;
         }
         match is_settled {
             true => Ok(()),
-            false => Err(Refusal::unavailable()),
+            false => Err(ApiError::unavailable()),
         }
     }
 }
 
-impl From<AttachRefusal> for Refusal {
-    fn from(why: AttachRefusal) -> Refusal {
+impl From<AttachRefusal> for ApiError {
+    fn from(why: AttachRefusal) -> ApiError {
         let status = StatusCode::from_u16(why.http_status());
-        Refusal::new(status.unwrap_or(StatusCode::BAD_REQUEST), why)
+        ApiError::new(status.unwrap_or(StatusCode::BAD_REQUEST), why)
     }
 }

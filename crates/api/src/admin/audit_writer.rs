@@ -6,33 +6,33 @@ use axum::http::StatusCode;
 use store::{AuditTrail, AuditedCall, CallEnd};
 
 use super::Admin;
-use super::refusal::Refusal;
+use super::error::AdminError;
 
 /// What is noted of a call before it is made.
-pub(super) struct Noted {
+pub(super) struct AuditEvent {
     pub(super) call: &'static str,
     pub(super) about: Option<String>,
     pub(super) detail: Option<String>,
 }
 
-impl Noted {
-    pub(super) fn new(call: &'static str) -> Noted {
-        Noted {
+impl AuditEvent {
+    pub(super) fn new(call: &'static str) -> AuditEvent {
+        AuditEvent {
             call,
             about: None,
             detail: None,
         }
     }
 
-    pub(super) fn about(self, about: impl ToString) -> Noted {
-        Noted {
+    pub(super) fn about(self, about: impl ToString) -> AuditEvent {
+        AuditEvent {
             about: Some(about.to_string()),
             ..self
         }
     }
 
-    pub(super) fn detail(self, detail: impl ToString) -> Noted {
-        Noted {
+    pub(super) fn detail(self, detail: impl ToString) -> AuditEvent {
+        AuditEvent {
             detail: Some(detail.to_string()),
             ..self
         }
@@ -43,10 +43,10 @@ impl Admin {
     /// Does what changes something, and notes it (see [`audited`]).
     pub(super) async fn audited<T: Send + 'static>(
         &self,
-        noted: Noted,
-        work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
-    ) -> Result<T, Refusal> {
-        audited(Arc::clone(&self.audit), self.clock, noted, work).await
+        event: AuditEvent,
+        work: impl Future<Output = Result<T, AdminError>> + Send + 'static,
+    ) -> Result<T, AdminError> {
+        audited(Arc::clone(&self.audit), self.clock, event, work).await
     }
 }
 
@@ -55,21 +55,21 @@ impl Admin {
 async fn audited<T: Send + 'static>(
     trail: Arc<dyn AuditTrail>,
     clock: fn() -> u64,
-    noted: Noted,
-    work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
-) -> Result<T, Refusal> {
+    event: AuditEvent,
+    work: impl Future<Output = Result<T, AdminError>> + Send + 'static,
+) -> Result<T, AdminError> {
     let call = AuditedCall {
         at: clock(),
-        call: noted.call.to_owned(),
-        about: noted.about,
-        detail: noted.detail,
+        call: event.call.to_owned(),
+        about: event.about,
+        detail: event.detail,
     };
     let doing = tokio::spawn(async move {
         let number = trail.begin_call(&call).await?;
         let done = work.await;
         let end = CallEnd {
             at: clock(),
-            error: done.as_ref().err().map(|refusal| refusal.why.clone()),
+            error: done.as_ref().err().map(|error| error.why.clone()),
         };
         if let Err(error) = trail.end_call(number, &end).await {
             tracing::warn!(%error, "how a call of the operator's ended could not be noted");
@@ -78,7 +78,7 @@ async fn audited<T: Send + 'static>(
     });
     doing.await.unwrap_or_else(|_| {
         let why = "the host failed at it; what it printed says where";
-        Err(Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, why))
+        Err(AdminError::new(StatusCode::INTERNAL_SERVER_ERROR, why))
     })
 }
 
@@ -136,11 +136,11 @@ mod tests {
     /// Makes a call that does `work`, and gives its answer and how it is noted to have ended.
     async fn made(
         trail: Trail,
-        work: impl Future<Output = Result<(), Refusal>> + Send + 'static,
+        work: impl Future<Output = Result<(), AdminError>> + Send + 'static,
     ) -> (Result<(), StatusCode>, Vec<Option<Option<String>>>) {
         let trail = Arc::new(trail);
-        let noted = Noted::new("quota").about("somebody").detail(5);
-        let answer = audited(Arc::clone(&trail) as _, || 7, noted, work).await;
+        let event = AuditEvent::new("quota").about("somebody").detail(5);
+        let answer = audited(Arc::clone(&trail) as _, || 7, event, work).await;
         let calls = trail.calls.lock().unwrap();
         for (call, _) in calls.iter() {
             let parts = (call.at, call.call.as_str(), call.about.as_deref());
@@ -150,14 +150,14 @@ mod tests {
         let ends = calls
             .iter()
             .map(|(_, end)| end.clone().map(|end| end.error));
-        (answer.map_err(|refusal| refusal.status), ends.collect())
+        (answer.map_err(|error| error.status), ends.collect())
     }
 
     #[tokio::test]
     async fn a_call_is_noted_with_how_it_ended() {
         let (answer, ends) = made(Trail::default(), async { Ok(()) }).await;
         assert_eq!((answer, ends), (Ok(()), vec![Some(None)]));
-        let (answer, ends) = made(Trail::default(), async { Err(Refusal::bad("no")) }).await;
+        let (answer, ends) = made(Trail::default(), async { Err(AdminError::invalid("no")) }).await;
         let expected = vec![Some(Some("no".to_owned()))];
         assert_eq!(
             (answer, ends),
@@ -208,7 +208,7 @@ mod tests {
             done.send(()).unwrap();
             Ok(())
         };
-        let asked = audited(Arc::clone(&trail) as _, || 7, Noted::new("flush"), work);
+        let asked = audited(Arc::clone(&trail) as _, || 7, AuditEvent::new("flush"), work);
         tokio::select! {
             biased;
             _ = asked => panic!("it ended early"),
@@ -235,9 +235,9 @@ mod tests {
             let (begun, is_begun) = oneshot::channel();
             let work = async move {
                 begun.send(()).unwrap();
-                pending::<Result<(), Refusal>>().await
+                pending::<Result<(), AdminError>>().await
             };
-            let call = audited(store, || 7, Noted::new("sweep"), work);
+            let call = audited(store, || 7, AuditEvent::new("sweep"), work);
             tokio::select! {
                 _ = call => panic!("it ended"),
                 begun = is_begun => begun.unwrap(),

@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 
 use super::Admin;
 use super::carried::parse_space;
-use super::refusal::Refusal;
+use super::error::AdminError;
 
 /// Why a space is held, or isn't.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -73,14 +73,14 @@ impl SpaceView {
 #[utoipa::path(
     get,
     path = "/admin/spaces/{space}",
-    responses((status = OK, body = SpaceView), Refusal)
+    responses((status = OK, body = SpaceView), AdminError)
 )]
 pub(super) async fn space(
     State(admin): State<Arc<Admin>>,
     Path(space): Path<String>,
-) -> Result<Json<SpaceView>, Refusal> {
+) -> Result<Json<SpaceView>, AdminError> {
     let id = parse_space(&space)?;
     let why = admin.hosting.why_held(&id).await?;
-    let why = why.ok_or_else(|| Refusal::not_here("the host knows nothing of the space"))?;
+    let why = why.ok_or_else(|| AdminError::not_found("the host knows nothing of the space"))?;
     Ok(Json(SpaceView::of(&id, why)))
 }

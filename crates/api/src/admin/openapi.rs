@@ -8,7 +8,7 @@ use utoipa::openapi::{
     ComponentsBuilder, InfoBuilder, OpenApi, OpenApiBuilder, SecurityRequirement,
 };
 
-use super::refusal::Refusal;
+use super::error::AdminError;
 
 const TOKEN: &str = "token";
 
@@ -34,7 +34,7 @@ pub(super) fn head() -> OpenApi {
 #[utoipa::path(
     get,
     path = "/admin/openapi.json",
-    responses((status = OK, body = Value), Refusal)
+    responses((status = OK, body = Value), AdminError)
 )]
 pub(super) async fn openapi(Extension(document): Extension<Arc<OpenApi>>) -> Json<OpenApi> {
     Json(OpenApi::clone(&document))

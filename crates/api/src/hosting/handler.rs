@@ -20,13 +20,13 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::Hosting;
-use super::answer::{Refusal, public_json};
+use super::response::{ApiError, public_json};
 use super::limits::Limit;
-use super::own::is_about_a_space;
-use crate::config::HostingConfig;
+use super::space::is_about_a_space;
+use super::Settings;
 
 /// The longest body of a call (08 §17.2).
-const MOST_BODY_BYTES: usize = 64 << 10;
+const MAX_BODY_BYTES: usize = 64 << 10;
 
 /// Signatures checked and made at once, off the threads that serve sockets. The rest waits.
 const SIGNATURES_AT_ONCE: usize = 2;
@@ -36,7 +36,7 @@ const HOUR: Duration = Duration::from_secs(60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// What answers them.
-pub(super) struct Calls {
+pub(super) struct Handler {
     pub(super) hosting: Hosting,
     /// As it is served.
     description: String,
@@ -58,8 +58,8 @@ pub(super) struct Limits {
     badly_signed: Limit<AddressKey>,
 }
 
-impl Calls {
-    pub(super) fn new(hosting: Hosting, config: &HostingConfig) -> Calls {
+impl Handler {
+    pub(super) fn new(hosting: Hosting, config: &Settings) -> Handler {
         let now = Instant::now();
         let limits = Limits {
             asked: Limit::new(config.requests_per_minute, MINUTE, now),
@@ -76,7 +76,7 @@ impl Calls {
             price: some(&config.price),
             terms: some(&config.terms),
         };
-        Calls {
+        Handler {
             description: description.to_json(),
             hosting,
             signatures: Semaphore::new(SIGNATURES_AT_ONCE),
@@ -87,7 +87,7 @@ impl Calls {
     /// How the host describes itself.
     pub(super) fn describe(&self, method: &Method) -> Response {
         if !matches!(*method, Method::GET | Method::HEAD) {
-            return Refusal::from(NoCall::Method).into_response();
+            return ApiError::from(NoCall::Method).into_response();
         }
         public_json(self.description.clone())
     }
@@ -100,9 +100,9 @@ impl Calls {
         self: &Arc<Self>,
         from: AddressKey,
         request: Request,
-    ) -> Result<String, Refusal> {
+    ) -> Result<String, ApiError> {
         let asked = self.limits().asked.take(from, Instant::now());
-        asked.map_err(Refusal::too_many)?;
+        asked.map_err(ApiError::too_many)?;
         let is_read = request.method() == Method::GET;
         let allowed = self.limits().may_ask(&from);
         let blocked = match allowed {
@@ -116,7 +116,7 @@ impl Calls {
         };
         // Signature failures have their own limit.
         let is_failure =
-            |it: &Refusal| it.status.is_client_error() && it.status != StatusCode::UNAUTHORIZED;
+            |it: &ApiError| it.status.is_client_error() && it.status != StatusCode::UNAUTHORIZED;
         if (is_unsigned && !is_read) || answer.as_ref().is_err_and(is_failure) {
             self.limits().failed.count(from, Instant::now());
         }
@@ -127,13 +127,13 @@ impl Calls {
         self: &Arc<Self>,
         from: AddressKey,
         request: Request,
-    ) -> Result<String, Refusal> {
+    ) -> Result<String, ApiError> {
         let (parts, body) = request.into_parts();
         let (subscription, call) = Call::read(parts.method.as_str(), parts.uri.path())?;
         if matches!(call, Call::Pay | Call::Remind) {
             return Err(no_money());
         }
-        let body = read_body(body, MOST_BODY_BYTES).await?;
+        let body = read_body(body, MAX_BODY_BYTES).await?;
         let authorization = parts.headers.get(header::AUTHORIZATION);
         let authorization = authorization.and_then(|value| value.to_str().ok());
         let authorization = authorization.map(str::to_owned);
@@ -160,7 +160,7 @@ impl Calls {
     }
 
     /// How a subscription stands, signed.
-    pub(super) async fn status(self: &Arc<Self>, id: SubscriptionId) -> Result<String, Refusal> {
+    pub(super) async fn status(self: &Arc<Self>, id: SubscriptionId) -> Result<String, ApiError> {
         let found = self.hosting.store.subscription(&id).await?;
         let room = match &found {
             Some(subscription) => self.room(subscription).await?,
@@ -170,7 +170,7 @@ impl Calls {
             store,
             policy,
             key,
-            upkeep,
+            service,
             clock,
         } = &self.hosting;
         let mut status = Status::of(
@@ -196,11 +196,11 @@ impl Calls {
         let revision = found.map(|it| it.revision);
         match id {
             SubscriptionId::Account(_)
-                if is_dropped && !upkeep.is_current(&id, revision).await? =>
+                if is_dropped && !service.is_current(&id, revision).await? =>
             {
                 let why =
                     "the host cannot confirm this subscription against its backup: try again later";
-                return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
+                return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why));
             }
             SubscriptionId::Space(space) if status.is_carrying => {
                 let held = store.held_as(&[space]).await?.pop().flatten();
@@ -213,7 +213,7 @@ impl Calls {
     }
 
     /// What the spaces of an account's subscription take; `None` where it has no carry space.
-    async fn room(&self, subscription: &Subscription) -> Result<Option<Room>, Refusal> {
+    async fn room(&self, subscription: &Subscription) -> Result<Option<Room>, ApiError> {
         let Some(carry) = &subscription.carry else {
             return Ok(None);
         };
@@ -226,65 +226,65 @@ impl Calls {
         self.limits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn not_signed(&self, from: AddressKey, why: NotSigned) -> Refusal {
+    fn not_signed(&self, from: AddressKey, why: NotSigned) -> ApiError {
         // A wrong clock is an honest mistake, and is detected before any verification.
         if why != NotSigned::Stale {
             self.limits().badly_signed.count(from, Instant::now());
         }
-        Refusal::new(StatusCode::UNAUTHORIZED, why)
+        ApiError::new(StatusCode::UNAUTHORIZED, why)
     }
 
     /// Does what takes a processor for a while, a few at once.
     pub(super) async fn off_the_sockets<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Hosting) -> T + Send + 'static,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, ApiError> {
         let _turn = self.signatures.acquire().await;
         let calls = Arc::clone(self);
         let done = tokio::task::spawn_blocking(move || work(&calls.hosting)).await;
-        done.map_err(|_| Refusal::unavailable())
+        done.map_err(|_| ApiError::unavailable())
     }
 }
 
 impl Limits {
     /// Whether an address that failed too often has to wait.
-    fn may_ask(&self, from: &AddressKey) -> Result<(), Refusal> {
+    fn may_ask(&self, from: &AddressKey) -> Result<(), ApiError> {
         let now = Instant::now();
         let wait = self.failed.wait(from, now);
         match wait.or_else(|| self.badly_signed.wait(from, now)) {
-            Some(wait) => Err(Refusal::too_many(wait)),
+            Some(wait) => Err(ApiError::too_many(wait)),
             None => Ok(()),
         }
     }
 }
 
-impl From<NoCall> for Refusal {
-    fn from(why: NoCall) -> Refusal {
+impl From<NoCall> for ApiError {
+    fn from(why: NoCall) -> ApiError {
         let status = StatusCode::from_u16(why.http_status());
-        Refusal::new(status.unwrap_or(StatusCode::NOT_FOUND), why)
+        ApiError::new(status.unwrap_or(StatusCode::NOT_FOUND), why)
     }
 }
 
-impl From<StoreError> for Refusal {
-    fn from(error: StoreError) -> Refusal {
+impl From<StoreError> for ApiError {
+    fn from(error: StoreError) -> ApiError {
         // The worker says once that the database fails, and why.
         tracing::debug!(%error, "a call about a subscription could not be answered");
-        Refusal::unavailable()
+        ApiError::unavailable()
     }
 }
 
 /// Money is yet to come (08 §18 to §20).
-pub(super) fn no_money() -> Refusal {
-    Refusal::new(
+pub(super) fn no_money() -> ApiError {
+    ApiError::new(
         StatusCode::NOT_FOUND,
         "this host takes no payments and reminds nobody",
     )
 }
 
 /// The whole of a body: what is signed is all of it.
-pub(super) async fn read_body(whole: Body, most: usize) -> Result<Bytes, Refusal> {
+pub(super) async fn read_body(whole: Body, most: usize) -> Result<Bytes, ApiError> {
     body::to_bytes(whole, most).await.map_err(|_| {
         let why = format!("expected a body of at most {most} bytes");
-        Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, why)
+        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, why)
     })
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use api::hosting::restore;
 use bucket::{Bucket, FolderStore, document_subscription};
-use holdfast::subscriptions::restore;
 use hosting::document::{BucketSecret, document_name, read};
 use hosting::policy::Policy;
 use hosting::request::Request;
@@ -391,7 +391,7 @@ async fn the_sweep_keeps_a_subscription_whose_backup_is_paid_or_unreadable() {
     let clock = || std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
     for sealed_with in [secret(), BucketSecret::of_host(&[9; 32])] {
         let host = Host::with(&settings(), Policy::paid(), clock).await;
-        host.upkeep.stop().await;
+        host.service.stop().await;
         let lapsed = Subscription::new(SubscriptionId::Account(key("subscription").did()), 1);
         let mut paid = lapsed.clone();
         paid.pay_until(clock() + DAY);
@@ -402,7 +402,7 @@ async fn the_sweep_keeps_a_subscription_whose_backup_is_paid_or_unreadable() {
             .write_subscription(&SubscriptionChange::new(&lapsed, None))
             .await
             .unwrap();
-        assert!(host.upkeep.sweep().await.unwrap().ran);
+        assert!(host.service.sweep().await.unwrap().ran);
         assert!(host.kept().await.is_some());
     }
 }

@@ -10,26 +10,26 @@ use front::RouteLabel;
 
 /// A call that isn't answered as it asks. What is said is for people, and names nothing kept.
 #[derive(Debug)]
-pub(super) struct Refusal {
+pub(super) struct ApiError {
     pub(super) status: StatusCode,
     pub(super) why: String,
     /// For how long it is no use to ask again.
     pub(super) wait: Option<Duration>,
 }
 
-impl Refusal {
-    pub(super) fn new(status: StatusCode, why: impl ToString) -> Refusal {
-        Refusal {
+impl ApiError {
+    pub(super) fn new(status: StatusCode, why: impl ToString) -> ApiError {
+        ApiError {
             status,
             why: why.to_string(),
             wait: None,
         }
     }
 
-    pub(super) fn too_many(wait: Duration) -> Refusal {
-        Refusal {
+    pub(super) fn too_many(wait: Duration) -> ApiError {
+        ApiError {
             wait: Some(wait),
-            ..Refusal::new(
+            ..ApiError::new(
                 StatusCode::TOO_MANY_REQUESTS,
                 "too many requests: try again later",
             )
@@ -37,8 +37,8 @@ impl Refusal {
     }
 
     /// The database or the bucket doesn't do what it should.
-    pub(super) fn unavailable() -> Refusal {
-        Refusal::new(
+    pub(super) fn unavailable() -> ApiError {
+        ApiError::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "the host can't do this now: try again in a while",
         )

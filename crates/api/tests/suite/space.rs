@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-use holdfast::subscriptions::restore;
+use api::hosting::restore;
 use hosting::document::{BucketSecret, document_name, read};
 use hosting::pass::pass_body;
 use hosting::policy::Policy;
@@ -20,7 +20,7 @@ use store::{
     Subscriptions, Suspended, TakeLease, Written,
 };
 
-use super::attaching::{DAY, secret, status};
+use super::attach::{DAY, secret, status};
 use super::{Host, NOW, is_refused, key, settings, text, vectors};
 
 /// One of the vectors' spaces.
@@ -168,7 +168,7 @@ async fn it_lapses_and_is_swept_like_an_accounts() {
         (&said["state"], &said["carrying"]),
         (&json!("grace"), &json!(true))
     );
-    assert_eq!(host.upkeep.sweep().await.unwrap().forgotten, 0);
+    assert_eq!(host.service.sweep().await.unwrap().forgotten, 0);
     assert!(host.is_held(&club).await);
     host.pay(&club, now - 30 * DAY - 1).await;
     let lapsed = host.stands(&club).await;
@@ -176,7 +176,7 @@ async fn it_lapses_and_is_swept_like_an_accounts() {
         (&lapsed["state"], &lapsed["carrying"]),
         (&json!("lapsed"), &json!(false))
     );
-    assert_eq!(host.upkeep.sweep().await.unwrap().forgotten, 1);
+    assert_eq!(host.service.sweep().await.unwrap().forgotten, 1);
     assert!(!host.is_held(&club).await);
     assert_eq!(host.stands(&club).await["state"], "none");
 }
@@ -203,7 +203,7 @@ async fn a_restored_space_survives_an_unreadable_document_or_pass() {
     let clock = || UNIX_EPOCH.elapsed().unwrap().as_secs();
     let host = Host::with(&settings(), Policy::free(None), clock).await;
     // Only this test's sweeps run.
-    host.upkeep.stop().await;
+    host.service.stop().await;
     let (club, current) = (space("private"), space_key("later_key").read_key().did());
     let lost = LostSpace {
         space: NewSpace {
@@ -230,7 +230,7 @@ async fn a_restored_space_survives_an_unreadable_document_or_pass() {
         host.put_document(&subscription, &sealed_with).await;
         let restored = restore(&*host.store, &host.bucket().await, &secret(), NOW).await;
         assert_eq!(restored.unwrap().unreadable, unreadable);
-        assert!(host.upkeep.sweep().await.unwrap().ran);
+        assert!(host.service.sweep().await.unwrap().ran);
         assert!(host.is_held(&club).await);
     }
     assert_eq!(host.stands(&club).await["readKey"], current.to_string());

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use store::Suspended;
 use utoipa::{IntoParams, ToSchema};
 
-use super::noting::Noted;
-use super::refusal::Refusal;
+use super::audit_writer::AuditEvent;
+use super::error::AdminError;
 use super::{Admin, PAGE};
 
 /// Somebody suspended.
@@ -61,12 +61,12 @@ pub(super) struct SuspendedPage {
 #[utoipa::path(
     get,
     path = "/admin/suspended",
-    responses((status = OK, body = Vec<SuspendedView>), Refusal)
+    responses((status = OK, body = Vec<SuspendedView>), AdminError)
 )]
 pub(super) async fn suspended(
     State(admin): State<Arc<Admin>>,
     Query(page): Query<SuspendedPage>,
-) -> Result<Json<Vec<SuspendedView>>, Refusal> {
+) -> Result<Json<Vec<SuspendedView>>, AdminError> {
     let after = page.after.as_deref().map(parse).transpose()?;
     let found = admin.hosting.suspended(after.as_ref(), PAGE).await?;
     Ok(Json(found.into_iter().map(SuspendedView::from).collect()))
@@ -76,12 +76,12 @@ pub(super) async fn suspended(
 #[utoipa::path(
     put,
     path = "/admin/suspended/{whom}",
-    responses((status = OK, body = SuspendedView), Refusal)
+    responses((status = OK, body = SuspendedView), AdminError)
 )]
 pub(super) async fn suspend(
     State(admin): State<Arc<Admin>>,
     Path(whom): Path<String>,
-) -> Result<Json<SuspendedView>, Refusal> {
+) -> Result<Json<SuspendedView>, AdminError> {
     admin.set_suspended(&whom, true).await
 }
 
@@ -89,12 +89,12 @@ pub(super) async fn suspend(
 #[utoipa::path(
     delete,
     path = "/admin/suspended/{whom}",
-    responses((status = OK, body = SuspendedView), Refusal)
+    responses((status = OK, body = SuspendedView), AdminError)
 )]
 pub(super) async fn resume(
     State(admin): State<Arc<Admin>>,
     Path(whom): Path<String>,
-) -> Result<Json<SuspendedView>, Refusal> {
+) -> Result<Json<SuspendedView>, AdminError> {
     admin.set_suspended(&whom, false).await
 }
 
@@ -103,20 +103,20 @@ impl Admin {
         self: Arc<Self>,
         whom: &str,
         is_suspended: bool,
-    ) -> Result<Json<SuspendedView>, Refusal> {
+    ) -> Result<Json<SuspendedView>, AdminError> {
         let whom = match parse(whom)? {
             Suspended::Account(did) => Suspended::Account(self.account_of(did).await?),
             other => other,
         };
         if is_suspended && !matches!(whom, Suspended::Address(_)) {
             // A worker that holds nothing for subscriptions lets nobody go for them either.
-            self.upkeep()?;
+            self.service()?;
         }
         let view = SuspendedView::from(whom);
         let call = if is_suspended { "suspend" } else { "resume" };
-        let noted = Noted::new(call).about(&view.id);
+        let event = AuditEvent::new(call).about(&view.id);
         let admin = Arc::clone(&self);
-        let done = self.audited(noted, async move {
+        let done = self.audited(event, async move {
             // Where it is so already, it may not have come to all that follows from it.
             admin.hosting.suspend(&whom, is_suspended).await?;
             match whom {
@@ -132,7 +132,7 @@ impl Admin {
     }
 
     /// The account that a DID names: itself, or the one whose spaces a subscription has carried.
-    async fn account_of(&self, did: Did) -> Result<Did, Refusal> {
+    async fn account_of(&self, did: Did) -> Result<Did, AdminError> {
         let id = SubscriptionId::Account(did);
         let Some(subscription) = self.hosting.subscription(&id).await? else {
             return Ok(did);
@@ -140,13 +140,13 @@ impl Admin {
         let carry = subscription.carry.ok_or_else(|| {
             let why = "the subscription has no carry space attached, so nobody knows whose account \
                        it is: name the account";
-            Refusal::bad(why)
+            AdminError::invalid(why)
         });
         Ok(carry?.account)
     }
 }
 
-fn parse(text: &str) -> Result<Suspended, Refusal> {
+fn parse(text: &str) -> Result<Suspended, AdminError> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Ok(Suspended::Address(AddressKey::of(address).address()));
     }
@@ -154,7 +154,7 @@ fn parse(text: &str) -> Result<Suspended, Refusal> {
         return Ok(Suspended::Space(space));
     }
     let account = Did::parse(text).map(Suspended::Account);
-    account.map_err(|_| Refusal::bad("expected an account's DID, a space's id or an address"))
+    account.map_err(|_| AdminError::invalid("expected an account's DID, a space's id or an address"))
 }
 
 #[cfg(test)]

@@ -15,32 +15,32 @@ use minca_record::content_id::ContentId;
 use store::{NewSpace, SubscriptionChange, Suspended, Written};
 use tokio::time::Instant;
 
-use super::answer::Refusal;
-use super::calls::{Calls, no_money, read_body};
-use super::carrying::TRIES;
+use super::response::ApiError;
+use super::handler::{Handler, no_money, read_body};
+use super::attach::TRIES;
 
 /// The longest body that a pass comes in: a lawful constitution can be long (08 §17.2).
-const MOST_PASS_BYTES: usize = 1 << 20;
+const MAX_PASS_BYTES: usize = 1 << 20;
 
 /// Whether a call is one of these.
 pub(super) fn is_about_a_space(request: &Request) -> bool {
     request.uri().path().starts_with(SPACES_PATH)
 }
 
-impl Calls {
+impl Handler {
     /// Answers a call about a space's own subscription with a signed status.
     pub(super) async fn answer_about_space(
         self: &Arc<Self>,
         from: AddressKey,
         request: Request,
-    ) -> Result<String, Refusal> {
+    ) -> Result<String, ApiError> {
         let (parts, body) = request.into_parts();
         let (space, call) = SpaceCall::read(parts.method.as_str(), parts.uri.path())?;
         let id = SubscriptionId::Space(space);
         match call {
             SpaceCall::Status => {}
             SpaceCall::HandPass => {
-                let body = read_body(body, MOST_PASS_BYTES).await?;
+                let body = read_body(body, MAX_PASS_BYTES).await?;
                 self.hand_pass(space, &body, from).await?;
             }
             SpaceCall::Pay | SpaceCall::Remind => return Err(no_money()),
@@ -54,7 +54,7 @@ impl Calls {
         space: ContentId,
         body: &Bytes,
         from: AddressKey,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let store = &self.hosting.store;
         let id = SubscriptionId::Space(space);
         for _ in 0..TRIES {
@@ -74,36 +74,36 @@ impl Calls {
                 // It may be one that comes again since the bucket didn't have it in time. Nobody is to
                 // be let go for it, which would take a look at every open space.
                 let revision = replaces.unwrap_or_default();
-                let is_documented = self.hosting.upkeep.wait_for_document(&id, revision);
+                let is_documented = self.hosting.service.wait_for_document(&id, revision);
                 return match is_documented.await {
                     true => Ok(()),
-                    false => Err(Refusal::unavailable()),
+                    false => Err(ApiError::unavailable()),
                 };
             };
             if store.is_suspended(&Suspended::Space(space)).await? {
                 let why = "this host doesn't carry the space";
-                return Err(Refusal::new(StatusCode::FORBIDDEN, why));
+                return Err(ApiError::new(StatusCode::FORBIDDEN, why));
             }
             if replaces.is_none() {
                 let made = self.limits().made.take(from, Instant::now());
-                made.map_err(Refusal::too_many)?;
+                made.map_err(ApiError::too_many)?;
             }
             let change = SubscriptionChange {
                 asked: Some(&NewSpace::from(pass.space())),
-                delete_at: self.hosting.upkeep.deadline(End::Replaced),
+                delete_at: self.hosting.service.deadline(End::Replaced),
                 ..SubscriptionChange::new(&subscription, replaces)
             };
             if store.write_subscription(&change).await? != Written::Changed {
                 return self.settle(&id).await;
             }
         }
-        Err(Refusal::unavailable())
+        Err(ApiError::unavailable())
     }
 }
 
-impl From<PassNotTaken> for Refusal {
-    fn from(why: PassNotTaken) -> Refusal {
+impl From<PassNotTaken> for ApiError {
+    fn from(why: PassNotTaken) -> ApiError {
         let status = StatusCode::from_u16(why.http_status());
-        Refusal::new(status.unwrap_or(StatusCode::BAD_REQUEST), why)
+        ApiError::new(status.unwrap_or(StatusCode::BAD_REQUEST), why)
     }
 }

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use store::{SubscriptionChange, Suspended, Written, room_of};
 use utoipa::{IntoParams, ToSchema};
 
-use super::noting::Noted;
-use super::refusal::Refusal;
+use super::audit_writer::AuditEvent;
+use super::error::AdminError;
 use super::subscription_views::{RoomView, SubscriptionDetails, SubscriptionView};
 use super::{Admin, PAGE};
 
@@ -44,13 +44,13 @@ pub struct PaidUntilRequest {
 #[utoipa::path(
     get,
     path = "/admin/subscriptions",
-    responses((status = OK, body = Vec<SubscriptionView>), Refusal)
+    responses((status = OK, body = Vec<SubscriptionView>), AdminError)
 )]
 pub(super) async fn subscriptions(
     State(admin): State<Arc<Admin>>,
     Query(page): Query<SubscriptionPage>,
-) -> Result<Json<Vec<SubscriptionView>>, Refusal> {
-    let policy = admin.upkeep()?.policy();
+) -> Result<Json<Vec<SubscriptionView>>, AdminError> {
+    let policy = admin.service()?.policy();
     let after = page.after.as_deref().map(parse_id).transpose()?;
     let found = admin.hosting.subscriptions(after.as_ref(), PAGE).await?;
     let now = (admin.clock)();
@@ -66,13 +66,13 @@ pub(super) async fn subscriptions(
 #[utoipa::path(
     get,
     path = "/admin/subscriptions/{id}",
-    responses((status = OK, body = SubscriptionDetails), Refusal)
+    responses((status = OK, body = SubscriptionDetails), AdminError)
 )]
 pub(super) async fn subscription(
     State(admin): State<Arc<Admin>>,
     Path(id): Path<String>,
-) -> Result<Json<SubscriptionDetails>, Refusal> {
-    let policy = admin.upkeep()?.policy();
+) -> Result<Json<SubscriptionDetails>, AdminError> {
+    let policy = admin.service()?.policy();
     let found = admin.find(&parse_id(&id)?).await?;
     let room = admin.room_of(&found, policy).await?;
     let subscription = SubscriptionView::of(&found, policy, (admin.clock)());
@@ -83,13 +83,13 @@ pub(super) async fn subscription(
 #[utoipa::path(
     put,
     path = "/admin/subscriptions/{id}/quota",
-    responses((status = OK, body = SubscriptionView), Refusal)
+    responses((status = OK, body = SubscriptionView), AdminError)
 )]
 pub(super) async fn set_quota(
     State(admin): State<Arc<Admin>>,
     Path(id): Path<String>,
     Json(request): Json<QuotaRequest>,
-) -> Result<Json<SubscriptionView>, Refusal> {
+) -> Result<Json<SubscriptionView>, AdminError> {
     let bytes = as_whole_number(request.bytes)?;
     admin.change_quota(&id, Some(bytes)).await
 }
@@ -98,12 +98,12 @@ pub(super) async fn set_quota(
 #[utoipa::path(
     delete,
     path = "/admin/subscriptions/{id}/quota",
-    responses((status = OK, body = SubscriptionView), Refusal)
+    responses((status = OK, body = SubscriptionView), AdminError)
 )]
 pub(super) async fn unset_quota(
     State(admin): State<Arc<Admin>>,
     Path(id): Path<String>,
-) -> Result<Json<SubscriptionView>, Refusal> {
+) -> Result<Json<SubscriptionView>, AdminError> {
     admin.change_quota(&id, None).await
 }
 
@@ -113,17 +113,17 @@ pub(super) async fn unset_quota(
 #[utoipa::path(
     put,
     path = "/admin/subscriptions/{id}/paid-until",
-    responses((status = OK, body = SubscriptionView), Refusal)
+    responses((status = OK, body = SubscriptionView), AdminError)
 )]
 pub(super) async fn set_paid_until(
     State(admin): State<Arc<Admin>>,
     Path(id): Path<String>,
     Json(request): Json<PaidUntilRequest>,
-) -> Result<Json<SubscriptionView>, Refusal> {
+) -> Result<Json<SubscriptionView>, AdminError> {
     let at = as_whole_number(request.at)?;
-    let noted = Noted::new("paid-until").detail(at);
+    let event = AuditEvent::new("paid-until").detail(at);
     let change = move |it: &mut Subscription| it.paid_until = at;
-    admin.change(&id, noted, Unknown::IsMade, change).await
+    admin.change(&id, event, Unknown::IsMade, change).await
 }
 
 /// What becomes of a change of a subscription that the host doesn't know.
@@ -134,16 +134,16 @@ enum Unknown {
 }
 
 impl Admin {
-    async fn find(&self, id: &SubscriptionId) -> Result<Subscription, Refusal> {
+    async fn find(&self, id: &SubscriptionId) -> Result<Subscription, AdminError> {
         let found = self.hosting.subscription(id).await?;
-        found.ok_or_else(|| Refusal::not_here("there is no such subscription"))
+        found.ok_or_else(|| AdminError::not_found("there is no such subscription"))
     }
 
     async fn room_of(
         &self,
         subscription: &Subscription,
         policy: &Policy,
-    ) -> Result<Option<RoomView>, Refusal> {
+    ) -> Result<Option<RoomView>, AdminError> {
         let Some(asks_by) = subscription.asks_by() else {
             return Ok(None);
         };
@@ -165,14 +165,14 @@ impl Admin {
         self: Arc<Self>,
         id: &str,
         quota: Option<u64>,
-    ) -> Result<Json<SubscriptionView>, Refusal> {
-        let upkeep = Arc::clone(self.upkeep()?);
+    ) -> Result<Json<SubscriptionView>, AdminError> {
+        let service = Arc::clone(self.service()?);
         let told = quota.map_or("default".to_owned(), |bytes| bytes.to_string());
-        let noted = Noted::new("quota").detail(told);
+        let event = AuditEvent::new("quota").detail(told);
         let change = move |it: &mut Subscription| it.quota = quota;
-        let changed = self.change(id, noted, Unknown::IsRefused, change).await?;
-        // Upkeep does so every few minutes: what fits into the new quota needn't wait for that.
-        upkeep.measure().await?;
+        let changed = self.change(id, event, Unknown::IsRefused, change).await?;
+        // SubscriptionService does so every few minutes: what fits into the new quota needn't wait for that.
+        service.measure().await?;
         Ok(changed)
     }
 
@@ -180,14 +180,14 @@ impl Admin {
     async fn change(
         self: Arc<Self>,
         id: &str,
-        noted: Noted,
+        event: AuditEvent,
         unknown: Unknown,
         change: impl Fn(&mut Subscription) + Send + 'static,
-    ) -> Result<Json<SubscriptionView>, Refusal> {
-        let upkeep = Arc::clone(self.upkeep()?);
+    ) -> Result<Json<SubscriptionView>, AdminError> {
+        let service = Arc::clone(self.service()?);
         let id = parse_id(id)?;
         let admin = Arc::clone(&self);
-        let changed = self.audited(noted.about(id), async move {
+        let changed = self.audited(event.about(id), async move {
             loop {
                 let now = (admin.clock)();
                 let before = match unknown {
@@ -201,8 +201,8 @@ impl Admin {
                 let next = SubscriptionChange::new(&subscription, replaces);
                 if admin.hosting.write_subscription(&next).await? != Written::Changed {
                     // What the bucket doesn't take now it gets later.
-                    upkeep.settle(&id, subscription.revision).await;
-                    return Ok(SubscriptionView::of(&subscription, upkeep.policy(), now));
+                    service.settle(&id, subscription.revision).await;
+                    return Ok(SubscriptionView::of(&subscription, service.policy(), now));
                 }
             }
         });
@@ -211,16 +211,16 @@ impl Admin {
 }
 
 /// A subscription's id. One of a space may be written without what it begins with.
-fn parse_id(text: &str) -> Result<SubscriptionId, Refusal> {
+fn parse_id(text: &str) -> Result<SubscriptionId, AdminError> {
     let space = super::carried::parse_space(text).map(SubscriptionId::Space);
-    space.or_else(|_| SubscriptionId::parse(text).map_err(Refusal::bad))
+    space.or_else(|_| SubscriptionId::parse(text).map_err(AdminError::invalid))
 }
 
 /// What is told to devices must be a number that they read as it is (02 §1).
-fn as_whole_number(number: u64) -> Result<u64, Refusal> {
+fn as_whole_number(number: u64) -> Result<u64, AdminError> {
     if number > GREATEST_WHOLE_NUMBER {
         let why = format!("expected a number up to {GREATEST_WHOLE_NUMBER}");
-        return Err(Refusal::bad(why));
+        return Err(AdminError::invalid(why));
     }
     Ok(number)
 }

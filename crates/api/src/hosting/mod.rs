@@ -3,14 +3,14 @@
 //!
 //! Calls that pay or remind aren't here, and answer as what there is not.
 
-mod answer;
-mod calls;
-mod carrying;
+mod response;
+mod handler;
+mod attach;
 mod limits;
 mod local_only;
-mod own;
-mod restoring;
-mod upkeep;
+mod space;
+mod restore;
+mod service;
 
 use std::sync::Arc;
 
@@ -25,13 +25,33 @@ use hosting::policy::Policy;
 use minca_record::signing::SigningKey;
 use store::HostingStore;
 
-use crate::config::HostingConfig;
-use answer::{json, with_route};
-use calls::Calls;
+use response::{json, with_route};
+use handler::Handler;
 
 pub use local_only::local_only;
-pub use restoring::{RestoredSubscriptions, restore};
-pub use upkeep::{SpacesChanged, SweepReport, Upkeep, UpkeepParts};
+pub use restore::{RestoreError, RestoredSubscriptions, restore};
+pub use service::{SpacesChanged, SweepReport, SubscriptionService, ServiceParts};
+
+/// The host's public description and rate limits.
+#[derive(Clone, Debug)]
+pub struct Settings {
+/// The display name.
+pub name: String,
+/// The advertised price; empty to omit it.
+pub price: String,
+/// The URL of the terms of service; empty to omit it.
+pub terms: String,
+/// All requests, per address and process.
+pub requests_per_minute: u32,
+/// Failed requests and unsigned writes, per address and process.
+pub failures_per_minute: u32,
+/// Requests with a missing or invalid signature, per address and process.
+pub bad_signatures_per_minute: u32,
+/// Attach and detach requests per subscription.
+pub carry_calls_per_hour: u32,
+/// Subscriptions created per address.
+pub new_subscriptions_per_day: u32,
+}
 
 /// What the calls are answered from.
 pub struct Hosting {
@@ -42,39 +62,39 @@ pub struct Hosting {
     /// On what terms there are subscriptions.
     pub policy: Policy,
     /// What follows from a change is done there.
-    pub upkeep: Arc<Upkeep>,
+    pub service: Arc<SubscriptionService>,
     /// The time now, in seconds since 1970.
     pub clock: fn() -> u64,
 }
 
 impl Hosting {
-    /// Starts the upkeep of subscriptions, for calls to be answered beside it. `key` is the host's.
-    pub fn start(parts: UpkeepParts, key: SigningKey) -> Hosting {
+    /// Starts the service of subscriptions, for calls to be answered beside it. `key` is the host's.
+    pub fn start(parts: ServiceParts, key: SigningKey) -> Hosting {
         Hosting {
             store: Arc::clone(&parts.store),
             key,
             policy: parts.policy.clone(),
             clock: parts.clock,
-            upkeep: Upkeep::start(parts),
+            service: SubscriptionService::start(parts),
         }
     }
 }
 
 /// The routes, for the host's public port.
-pub fn routes(hosting: Hosting, config: &HostingConfig) -> Router {
+pub fn routes(hosting: Hosting, config: &Settings) -> Router {
     Router::new()
         .route(DESCRIPTION_PATH, any(describe))
         .route("/host", any(answer))
         .route("/host/{*call}", any(answer))
-        .with_state(Arc::new(Calls::new(hosting, config)))
+        .with_state(Arc::new(Handler::new(hosting, config)))
 }
 
-async fn describe(State(calls): State<Arc<Calls>>, method: Method) -> Response {
+async fn describe(State(calls): State<Arc<Handler>>, method: Method) -> Response {
     with_route(calls.describe(&method), "description")
 }
 
 async fn answer(
-    State(calls): State<Arc<Calls>>,
+    State(calls): State<Arc<Handler>>,
     Extension(from): Extension<AddressKey>,
     request: Request,
 ) -> Response {

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use store::{CarriedSpace, NewSpace};
 use utoipa::{IntoParams, ToSchema};
 
-use super::noting::Noted;
-use super::refusal::Refusal;
+use super::audit_writer::AuditEvent;
+use super::error::AdminError;
 use super::{Admin, PAGE};
 use crate::space_file;
 
@@ -27,8 +27,8 @@ pub struct CarryRequest {
 }
 
 impl CarryRequest {
-    fn read(&self) -> Result<NewSpace, Refusal> {
-        space_file::read(self.space.as_bytes(), self.read_key.as_deref()).map_err(Refusal::bad)
+    fn read(&self) -> Result<NewSpace, AdminError> {
+        space_file::read(self.space.as_bytes(), self.read_key.as_deref()).map_err(AdminError::invalid)
     }
 }
 
@@ -81,12 +81,12 @@ pub(super) struct Removal {
 #[utoipa::path(
     get,
     path = "/admin/carried",
-    responses((status = OK, body = Vec<CarriedView>), Refusal)
+    responses((status = OK, body = Vec<CarriedView>), AdminError)
 )]
 pub(super) async fn carried(
     State(admin): State<Arc<Admin>>,
     Query(page): Query<CarriedPage>,
-) -> Result<Json<Vec<CarriedView>>, Refusal> {
+) -> Result<Json<Vec<CarriedView>>, AdminError> {
     let after = page.after.as_deref().map(parse_space).transpose()?;
     let carried = admin.worker.carried(after, PAGE).await?;
     Ok(Json(carried.iter().map(CarriedView::from).collect()))
@@ -96,17 +96,17 @@ pub(super) async fn carried(
 #[utoipa::path(
     post,
     path = "/admin/carried",
-    responses((status = OK, body = CarriedView), Refusal)
+    responses((status = OK, body = CarriedView), AdminError)
 )]
 pub(super) async fn carry(
     State(admin): State<Arc<Admin>>,
     Json(request): Json<CarryRequest>,
-) -> Result<Json<CarriedView>, Refusal> {
+) -> Result<Json<CarriedView>, AdminError> {
     let space = request.read()?;
-    let noted = Noted::new("carry add").about(space.space);
+    let event = AuditEvent::new("carry add").about(space.space);
     let worker = Arc::clone(&admin.worker);
     let is_key_named = request.read_key.is_some();
-    let carried = admin.audited(noted, async move {
+    let carried = admin.audited(event, async move {
         let carried = worker.carry(&space).await?;
         if is_key_named && carried.read_key != space.read_key {
             // The key that the space was held on for others gives way to the operator's own word.
@@ -121,27 +121,27 @@ pub(super) async fn carry(
 #[utoipa::path(
     delete,
     path = "/admin/carried/{space}",
-    responses((status = NO_CONTENT), Refusal)
+    responses((status = NO_CONTENT), AdminError)
 )]
 pub(super) async fn stop_carrying(
     State(admin): State<Arc<Admin>>,
     Path(space): Path<String>,
     Query(removal): Query<Removal>,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, AdminError> {
     let space = parse_space(&space)?;
-    let mut noted = Noted::new("carry remove").about(space);
+    let mut event = AuditEvent::new("carry remove").about(space);
     if removal.delete {
-        noted = noted.detail("delete");
+        event = event.detail("delete");
     }
     let worker = Arc::clone(&admin.worker);
-    let removed = admin.audited(noted, async move {
+    let removed = admin.audited(event, async move {
         let was_held = match removal.delete {
             true => worker.delete(space).await?,
             false => worker.stop_carrying(space).await?,
         };
         match was_held {
             true => Ok(StatusCode::NO_CONTENT),
-            false => Err(Refusal::not_here("the space is not held here")),
+            false => Err(AdminError::not_found("the space is not held here")),
         }
     });
     removed.await
@@ -151,20 +151,20 @@ pub(super) async fn stop_carrying(
 #[utoipa::path(
     post,
     path = "/admin/read-back",
-    responses((status = NO_CONTENT), Refusal)
+    responses((status = NO_CONTENT), AdminError)
 )]
 pub(super) async fn read_back(
     State(admin): State<Arc<Admin>>,
     Json(request): Json<CarryRequest>,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, AdminError> {
     let space = request.read()?;
-    let noted = Noted::new("import").about(space.space);
+    let event = AuditEvent::new("import").about(space.space);
     let worker = Arc::clone(&admin.worker);
-    let asked = admin.audited(noted, async move { Ok(worker.read_back(&space).await?) });
+    let asked = admin.audited(event, async move { Ok(worker.read_back(&space).await?) });
     asked.await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(super) fn parse_space(text: &str) -> Result<ContentId, Refusal> {
-    ContentId::parse(text).map_err(Refusal::bad)
+pub(super) fn parse_space(text: &str) -> Result<ContentId, AdminError> {
+    ContentId::parse(text).map_err(AdminError::invalid)
 }

@@ -19,9 +19,9 @@ use store::{HostingStore, RetentionClock, StoreError, room_of};
 use tokio::time::{sleep, timeout};
 
 mod backup;
-mod sweeping;
+mod sweep;
 
-pub use sweeping::SweepReport;
+pub use sweep::SweepReport;
 
 /// Subscriptions or spaces read from the store at once.
 const PAGE: usize = 500;
@@ -44,8 +44,8 @@ const PASS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Has a worker look at which spaces are held now.
 pub type SpacesChanged = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// What the upkeep is of.
-pub struct UpkeepParts {
+/// What the service is of.
+pub struct ServiceParts {
     /// Where the subscriptions are.
     pub store: Arc<dyn HostingStore>,
     /// Where their documents go.
@@ -71,36 +71,36 @@ pub struct UpkeepParts {
     pub spaces_changed: SpacesChanged,
 }
 
-/// A running upkeep.
-pub struct Upkeep {
-    parts: UpkeepParts,
+/// A running service.
+pub struct SubscriptionService {
+    parts: ServiceParts,
     runner: Runner,
     backups: Queue<SubscriptionId>,
     reading: Mutex<Reading>,
 }
 
-impl Upkeep {
+impl SubscriptionService {
     /// Starts it.
-    pub fn start(parts: UpkeepParts) -> Arc<Upkeep> {
-        let upkeep = Arc::new(Upkeep {
+    pub fn start(parts: ServiceParts) -> Arc<SubscriptionService> {
+        let service = Arc::new(SubscriptionService {
             runner: Runner::new(parts.metrics.clone()),
             backups: Queue::default(),
             parts,
             reading: Mutex::default(),
         });
-        backup::spawn(&upkeep);
-        let (runner, sweeps, quota_scans) = (&upkeep.runner, Queue::default(), Queue::default());
+        backup::spawn(&service);
+        let (runner, sweeps, quota_scans) = (&service.runner, Queue::default(), Queue::default());
         let job = |name| Job::new(name).backoff(Duration::from_secs(15), MEASURE_EVERY / 2);
-        runner.spawn(job("sweep"), &sweeps, Arc::clone(&upkeep), run_sweep);
+        runner.spawn(job("sweep"), &sweeps, Arc::clone(&service), run_sweep);
         runner.spawn(
             job("quota"),
             &quota_scans,
-            Arc::clone(&upkeep),
+            Arc::clone(&service),
             run_quota_scan,
         );
         sweeps.trigger(());
         quota_scans.schedule((), MEASURE_EVERY);
-        upkeep
+        service
     }
 
     /// On what terms there are subscriptions.
@@ -234,20 +234,20 @@ impl Failures {
     }
 }
 
-async fn run_sweep(upkeep: Arc<Upkeep>, (): ()) -> Result<Next, Error> {
-    if !(upkeep.parts.is_in_charge)() {
+async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Error> {
+    if !(service.parts.is_in_charge)() {
         return Ok(Next::After(POLL_INTERVAL));
     }
-    Ok(Next::After(match upkeep.sweep().await?.ran {
+    Ok(Next::After(match service.sweep().await?.ran {
         true => SWEEP_EVERY,
         false => BLOCKED_INTERVAL,
     }))
 }
 
-async fn run_quota_scan(upkeep: Arc<Upkeep>, (): ()) -> Result<Next, Error> {
-    if !(upkeep.parts.is_in_charge)() {
+async fn run_quota_scan(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Error> {
+    if !(service.parts.is_in_charge)() {
         return Ok(Next::After(POLL_INTERVAL));
     }
-    upkeep.measure().await?;
+    service.measure().await?;
     Ok(Next::After(MEASURE_EVERY))
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use api::hosting::{ServiceParts, SubscriptionService};
 use bucket::{Bucket, FolderStore};
-use holdfast::subscriptions::{Upkeep, UpkeepParts};
 use hosting::document::BucketSecret;
 use hosting::policy::Policy;
 use hosting::subscription::{Subscription, SubscriptionId};
@@ -46,7 +46,7 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
     let (stuck, stuck_revision) = subscribe(stuck, now() + 86_400).await;
     let name = hosting::document::document_name(&stuck);
     objects.break_puts(&name, PutFault::Hang);
-    let upkeep = Upkeep::start(UpkeepParts {
+    let service = SubscriptionService::start(ServiceParts {
         retention,
         store: Arc::clone(&store) as _,
         bucket: Bucket::new(Arc::new(objects.clone()), "").unwrap(),
@@ -66,8 +66,8 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
     eventually!(SWEEPING.available_permits() > 0 && objects.broken_puts() > 0);
 
     let (healthy, revision) = subscribe(healthy, now() + 86_400).await;
-    assert!(upkeep.wait_for_document(&healthy, revision).await);
+    assert!(service.wait_for_document(&healthy, revision).await);
     objects.let_go();
-    assert!(upkeep.wait_for_document(&stuck, stuck_revision).await);
-    upkeep.stop().await;
+    assert!(service.wait_for_document(&stuck, stuck_revision).await);
+    service.stop().await;
 }

@@ -1,0 +1,126 @@
+//! What the operator asks of a running host, over HTTP on a port of its own.
+//!
+//! Every call needs the token that the host keeps in its data folder, so that no
+//! web page and no other user of the machine can make one. Each that changes something is noted
+//! in the [audit trail](store::AuditTrail).
+
+mod addresses;
+mod audit;
+mod bucket;
+mod carried;
+pub mod commands;
+mod openapi;
+mod audit_writer;
+mod error;
+mod spaces;
+mod subscription_views;
+mod subscriptions;
+mod suspended;
+mod sweep;
+mod token;
+
+use std::sync::Arc;
+
+use axum::extract::DefaultBodyLimit;
+use axum::{Extension, Router, middleware};
+use store::{AuditTrail, HostingStore};
+use utoipa::openapi::OpenApi;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+use worker::Worker;
+
+use crate::hosting::SubscriptionService;
+use error::AdminError;
+
+pub use addresses::AddressList;
+pub use audit::AuditView;
+pub use carried::{CarriedView, CarryRequest};
+pub use spaces::{AskingView, SpaceView};
+pub use subscription_views::{
+    PassedView, RoomView, Standing, SubscriptionDetails, SubscriptionView,
+};
+pub use subscriptions::{PaidUntilRequest, QuotaRequest};
+pub use suspended::{SuspendedKind, SuspendedView};
+pub use token::{ADDRESS_FILE, AdminToken, TOKEN_FILE};
+
+/// Entries in one answer.
+const PAGE: usize = 500;
+
+/// A space and a read key make no longer request.
+const MAX_BODY_BYTES: usize = 2 << 20;
+
+/// What the operator's calls are answered from.
+pub struct Admin {
+    /// The worker of this process.
+    pub worker: Arc<Worker>,
+    /// The subscriptions, and what is held for them.
+    pub hosting: Arc<dyn HostingStore>,
+    /// Where calls are noted.
+    pub audit: Arc<dyn AuditTrail>,
+    /// The addresses that the front-end lets in nowhere.
+    pub addresses: Arc<AddressList>,
+    /// What follows subscriptions up; `None` where there are none.
+    pub service: Option<Arc<SubscriptionService>>,
+    /// The time now, in seconds since 1970.
+    pub clock: fn() -> u64,
+}
+
+impl Admin {
+    fn service(&self) -> Result<&Arc<SubscriptionService>, AdminError> {
+        let none = || AdminError::not_found("this host has no subscriptions: `hosting.enabled` is off");
+        self.service.as_ref().ok_or_else(none)
+    }
+}
+
+/// The routes below `/admin`.
+pub fn routes(admin: Admin, token: AdminToken) -> Router {
+    let (router, document) = described();
+    router
+        .layer(Extension(Arc::new(document)))
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .route_layer(middleware::from_fn_with_state(token, token::check))
+        .with_state(Arc::new(admin))
+}
+
+/// The calls, and the document that describes them.
+fn described() -> (Router<Arc<Admin>>, OpenApi) {
+    OpenApiRouter::with_openapi(openapi::head())
+        .routes(routes!(carried::carried, carried::carry))
+        .routes(routes!(carried::stop_carrying))
+        .routes(routes!(carried::read_back))
+        .routes(routes!(bucket::flush))
+        .routes(routes!(bucket::pause, bucket::go_on))
+        .routes(routes!(subscriptions::subscriptions))
+        .routes(routes!(subscriptions::subscription))
+        .routes(routes!(
+            subscriptions::set_quota,
+            subscriptions::unset_quota
+        ))
+        .routes(routes!(subscriptions::set_paid_until))
+        .routes(routes!(spaces::space))
+        .routes(routes!(suspended::suspended))
+        .routes(routes!(suspended::suspend, suspended::resume))
+        .routes(routes!(sweep::sweep))
+        .routes(routes!(audit::audit))
+        .routes(routes!(openapi::openapi))
+        .split_for_parts()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_document_has_every_path_of_the_router() {
+        let (router, document) = described();
+        // The only way by which axum tells its paths, with its own among them.
+        let told = format!("{router:?}");
+        let routed = told.split('"').filter(|part| part.starts_with("/admin"));
+        let routed: BTreeSet<&str> = routed.collect();
+        let described = document.paths.paths.keys().map(String::as_str);
+        assert_eq!(routed, described.collect());
+        assert!(routed.len() > 10);
+    }
+}

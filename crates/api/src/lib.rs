@@ -1,0 +1,5 @@
+//! The HTTP APIs: the public hosting API and the operator's admin API.
+
+pub mod admin;
+pub mod hosting;
+pub mod space_file;
