@@ -234,7 +234,11 @@ impl<'a> Merge<'a> {
         // After the spaces, so that a subscription does not create an empty one.
         let secret = bucket_secret_in(&self.config.host_key_file())?;
         let (hosting, now) = (&**self.database.hosting(), seconds_since_1970());
-        let merged = api::hosting::restore(hosting, self.bucket, &secret, now).await?;
+        let merged = match api::hosting::restore(hosting, self.bucket, &secret, now).await {
+            // Unwrapped, because start-up recognises an outage by the error type.
+            Err(api::hosting::RestoreError::Store(error)) => return Err(error.into()),
+            result => result?,
+        };
         restored.subscriptions = merged.listed;
         restored.lost_subscriptions = merged.lost;
         restored.unreadable += merged.unreadable;

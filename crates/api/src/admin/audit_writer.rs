@@ -208,7 +208,12 @@ mod tests {
             done.send(()).unwrap();
             Ok(())
         };
-        let asked = audited(Arc::clone(&trail) as _, || 7, AuditEvent::new("flush"), work);
+        let asked = audited(
+            Arc::clone(&trail) as _,
+            || 7,
+            AuditEvent::new("flush"),
+            work,
+        );
         tokio::select! {
             biased;
             _ = asked => panic!("it ended early"),

@@ -28,7 +28,8 @@ pub struct CarryRequest {
 
 impl CarryRequest {
     fn read(&self) -> Result<NewSpace, AdminError> {
-        space_file::read(self.space.as_bytes(), self.read_key.as_deref()).map_err(AdminError::invalid)
+        space_file::read(self.space.as_bytes(), self.read_key.as_deref())
+            .map_err(AdminError::invalid)
     }
 }
 

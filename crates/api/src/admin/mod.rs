@@ -6,12 +6,11 @@
 
 mod addresses;
 mod audit;
+mod audit_writer;
 mod bucket;
 mod carried;
-pub mod commands;
-mod openapi;
-mod audit_writer;
 mod error;
+mod openapi;
 mod spaces;
 mod subscription_views;
 mod subscriptions;
@@ -67,7 +66,8 @@ pub struct Admin {
 
 impl Admin {
     fn service(&self) -> Result<&Arc<SubscriptionService>, AdminError> {
-        let none = || AdminError::not_found("this host has no subscriptions: `hosting.enabled` is off");
+        let none =
+            || AdminError::not_found("this host has no subscriptions: `hosting.enabled` is off");
         self.service.as_ref().ok_or_else(none)
     }
 }

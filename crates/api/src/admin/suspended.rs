@@ -154,7 +154,8 @@ fn parse(text: &str) -> Result<Suspended, AdminError> {
         return Ok(Suspended::Space(space));
     }
     let account = Did::parse(text).map(Suspended::Account);
-    account.map_err(|_| AdminError::invalid("expected an account's DID, a space's id or an address"))
+    account
+        .map_err(|_| AdminError::invalid("expected an account's DID, a space's id or an address"))
 }
 
 #[cfg(test)]

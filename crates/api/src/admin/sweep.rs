@@ -16,11 +16,12 @@ use crate::hosting::SweepReport;
     path = "/admin/sweep",
     responses((status = OK, body = SweepReport), AdminError)
 )]
-pub(super) async fn sweep(State(admin): State<Arc<Admin>>) -> Result<Json<SweepReport>, AdminError> {
+pub(super) async fn sweep(
+    State(admin): State<Arc<Admin>>,
+) -> Result<Json<SweepReport>, AdminError> {
     let service = Arc::clone(admin.service()?);
-    let swept = admin.audited(
-        AuditEvent::new("sweep"),
-        async move { Ok(service.sweep().await?) },
-    );
+    let swept = admin.audited(AuditEvent::new("sweep"), async move {
+        Ok(service.sweep().await?)
+    });
     Ok(Json(swept.await?))
 }

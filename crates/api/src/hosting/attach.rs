@@ -14,8 +14,8 @@ use hosting::subscription::SubscriptionId;
 use store::{AcceptedRequest, NewSpace, SubscriptionChange, Suspended, Written};
 use tokio::time::Instant;
 
-use super::response::ApiError;
 use super::handler::Handler;
+use super::response::ApiError;
 
 /// How often a change is decided anew where others change the same subscription.
 pub(super) const TRIES: u32 = 8;

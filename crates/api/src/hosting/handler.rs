@@ -20,10 +20,10 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::Hosting;
-use super::response::{ApiError, public_json};
-use super::limits::Limit;
-use super::space::is_about_a_space;
 use super::Settings;
+use super::limits::Limit;
+use super::response::{ApiError, public_json};
+use super::space::is_about_a_space;
 
 /// The longest body of a call (08 §17.2).
 const MAX_BODY_BYTES: usize = 64 << 10;

@@ -3,14 +3,14 @@
 //!
 //! Calls that pay or remind aren't here, and answer as what there is not.
 
-mod response;
-mod handler;
 mod attach;
+mod handler;
 mod limits;
 mod local_only;
-mod space;
+mod response;
 mod restore;
 mod service;
+mod space;
 
 use std::sync::Arc;
 
@@ -25,32 +25,32 @@ use hosting::policy::Policy;
 use minca_record::signing::SigningKey;
 use store::HostingStore;
 
-use response::{json, with_route};
 use handler::Handler;
+use response::{json, with_route};
 
 pub use local_only::local_only;
 pub use restore::{RestoreError, RestoredSubscriptions, restore};
-pub use service::{SpacesChanged, SweepReport, SubscriptionService, ServiceParts};
+pub use service::{ServiceParts, SpacesChanged, SubscriptionService, SweepReport};
 
 /// The host's public description and rate limits.
 #[derive(Clone, Debug)]
 pub struct Settings {
-/// The display name.
-pub name: String,
-/// The advertised price; empty to omit it.
-pub price: String,
-/// The URL of the terms of service; empty to omit it.
-pub terms: String,
-/// All requests, per address and process.
-pub requests_per_minute: u32,
-/// Failed requests and unsigned writes, per address and process.
-pub failures_per_minute: u32,
-/// Requests with a missing or invalid signature, per address and process.
-pub bad_signatures_per_minute: u32,
-/// Attach and detach requests per subscription.
-pub carry_calls_per_hour: u32,
-/// Subscriptions created per address.
-pub new_subscriptions_per_day: u32,
+    /// The display name.
+    pub name: String,
+    /// The advertised price; empty to omit it.
+    pub price: String,
+    /// The URL of the terms of service; empty to omit it.
+    pub terms: String,
+    /// All requests, per address and process.
+    pub requests_per_minute: u32,
+    /// Failed requests and unsigned writes, per address and process.
+    pub failures_per_minute: u32,
+    /// Requests with a missing or invalid signature, per address and process.
+    pub bad_signatures_per_minute: u32,
+    /// Attach and detach requests per subscription.
+    pub carry_calls_per_hour: u32,
+    /// Subscriptions created per address.
+    pub new_subscriptions_per_day: u32,
 }
 
 /// What the calls are answered from.

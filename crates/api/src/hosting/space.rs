@@ -15,9 +15,9 @@ use minca_record::content_id::ContentId;
 use store::{NewSpace, SubscriptionChange, Suspended, Written};
 use tokio::time::Instant;
 
-use super::response::ApiError;
-use super::handler::{Handler, no_money, read_body};
 use super::attach::TRIES;
+use super::handler::{Handler, no_money, read_body};
+use super::response::ApiError;
 
 /// The longest body that a pass comes in: a lawful constitution can be long (08 §17.2).
 const MAX_PASS_BYTES: usize = 1 << 20;
