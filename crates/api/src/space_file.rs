@@ -1,4 +1,4 @@
-//! A space as its members hand it to an operator: its constitution with its `id`.
+//! Parses a space file: the JSON constitution, with its `id`, that members give to an operator.
 
 use std::fs::File;
 use std::io::Read;
@@ -9,34 +9,33 @@ use minca_record::did::Did;
 use minca_record::json::{self, Value};
 use store::NewSpace;
 
-/// A constitution is at most some 300 KiB; anything longer is none.
-const MOST_BYTES: usize = 1 << 20;
+/// Well above the largest valid constitution, about 300 KiB.
+const MAX_BYTES: usize = 1 << 20;
 
-/// Why a space can't be held. None names the space or anything in it.
+/// Why a space file was rejected. Messages do not identify the space.
 #[derive(Debug, thiserror::Error)]
 pub enum SpaceFileError {
     /// The file can't be read.
     #[error("the file can't be read: {0}")]
     Io(#[from] std::io::Error),
-    /// It is too long to be a space.
-    #[error("expected at most {MOST_BYTES} bytes of JSON, got {0} or more")]
+    /// The file exceeds the size limit.
+    #[error("expected at most {MAX_BYTES} bytes of JSON, got {0} or more")]
     TooLong(usize),
-    /// It is no JSON.
+    /// The file is not JSON.
     #[error("expected a space as JSON, its constitution with its id: {0}")]
-    NoJson(#[from] json::ReadError),
-    /// It is a space this host can't judge, or none.
+    InvalidJson(#[from] json::ReadError),
+    /// The constitution is invalid or unsupported.
     #[error("the space can't be held: {0}")]
     Constitution(#[from] ConstitutionError),
     /// A read key for a public space.
     #[error("a read key was given, and the space is public: it has none")]
     ReadKeyOfPublic,
-    /// A read key that is none.
+    /// The read key is malformed.
     #[error("expected the read key as a did:key of P-256, 57 characters")]
     ReadKey,
 }
 
-/// Reads a space from a file, of which no more is read than a space has. Gives its
-/// text too.
+/// Reads a space file, up to the size limit. Also returns its text.
 ///
 /// # Errors
 /// [`SpaceFileError`].
@@ -44,7 +43,7 @@ pub fn read_file(
     path: &Path,
     read_key: Option<&str>,
 ) -> Result<(NewSpace, String), SpaceFileError> {
-    let text = text_of(path)?;
+    let text = read_text(path)?;
     Ok((read(text.as_bytes(), read_key)?, text))
 }
 
@@ -53,42 +52,39 @@ pub fn read_file(
 /// # Errors
 /// [`SpaceFileError`].
 pub fn read_constitution(path: &Path) -> Result<Constitution, SpaceFileError> {
-    constitution(text_of(path)?.as_bytes())
+    constitution(read_text(path)?.as_bytes())
 }
 
-fn text_of(path: &Path) -> Result<String, SpaceFileError> {
+fn read_text(path: &Path) -> Result<String, SpaceFileError> {
     let mut text = String::new();
-    let one_too_many = MOST_BYTES as u64 + 1;
-    File::open(path)?
-        .take(one_too_many)
-        .read_to_string(&mut text)?;
+    let limit = MAX_BYTES as u64 + 1;
+    File::open(path)?.take(limit).read_to_string(&mut text)?;
     Ok(text)
 }
 
 fn constitution(bytes: &[u8]) -> Result<Constitution, SpaceFileError> {
-    if bytes.len() > MOST_BYTES {
+    if bytes.len() > MAX_BYTES {
         return Err(SpaceFileError::TooLong(bytes.len()));
     }
     let value: Value = json::read(bytes, json::MESSAGE_DEPTH)?;
     Ok(Constitution::check(value)?)
 }
 
-/// Reads a space from bytes, to be held; `read_key` where readers are to be let in
-/// on a later key than the constitution's.
+/// Parses a space. `read_key` overrides the constitution's read key after a key rotation.
 ///
 /// # Errors
 /// [`SpaceFileError`].
 pub fn read(bytes: &[u8], read_key: Option<&str>) -> Result<NewSpace, SpaceFileError> {
     let constitution = constitution(bytes)?;
-    let named = read_key
+    let explicit_key = read_key
         .map(|did| Did::parse(did).map_err(|_| SpaceFileError::ReadKey))
         .transpose()?;
-    if named.is_some() && !constitution.is_private() {
+    if explicit_key.is_some() && !constitution.is_private() {
         return Err(SpaceFileError::ReadKeyOfPublic);
     }
     Ok(NewSpace {
         space: constitution.id(),
         constitution: constitution.canonical(),
-        read_key: named.or(constitution.read_key().copied()),
+        read_key: explicit_key.or(constitution.read_key().copied()),
     })
 }

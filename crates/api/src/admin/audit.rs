@@ -1,4 +1,4 @@
-//! The calls that changed something, as the operator reads them.
+//! The route that reads the audit log.
 
 use std::sync::Arc;
 
@@ -11,23 +11,22 @@ use utoipa::{IntoParams, ToSchema};
 use super::error::AdminError;
 use super::{Admin, PAGE};
 
-/// A call that changed something, or was to.
+/// An admin request that attempted a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AuditView {
-    /// Grows from call to call.
+    /// An increasing sequence number.
     pub number: u64,
-    /// When it was made, in seconds since 1970.
+    /// When the request started, in seconds since 1970.
     pub at: u64,
-    /// Which call, as the command that makes it is named.
+    /// The operation, named after its CLI command.
     pub call: String,
-    /// Whom it is about, if it is about somebody.
+    /// The subscription, space, account or address concerned, if any.
     pub about: Option<String>,
-    /// What it asked for, where the call alone doesn't say that.
+    /// The operation's argument, if any.
     pub detail: Option<String>,
-    /// When it ended, in seconds since 1970. Null while it is being made, and where the host ended
-    /// before it did.
+    /// When it finished, in seconds since 1970. Null if it is still running or the process died.
     pub ended_at: Option<u64>,
-    /// Why it wasn't done. Null where it was.
+    /// The error message. Null on success.
     pub error: Option<String>,
 }
 
@@ -52,12 +51,12 @@ impl From<AuditEntry> for AuditView {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct AuditPage {
-    /// Only calls before this number.
+    /// Returns only entries with a lower number.
     #[serde(default)]
     before: Option<u64>,
 }
 
-/// Calls that changed something, the latest first: at most 500.
+/// Lists up to 500 audit entries, newest first.
 #[utoipa::path(get, path = "/admin/audit", responses((status = OK, body = Vec<AuditView>), AdminError))]
 pub(super) async fn audit(
     State(admin): State<Arc<Admin>>,

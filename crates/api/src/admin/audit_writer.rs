@@ -1,4 +1,4 @@
-//! Notes the operator's calls that change something: before they are done, and how they ended.
+//! Records the start and the outcome of every admin request that changes state.
 
 use std::sync::Arc;
 
@@ -8,11 +8,11 @@ use store::{AuditTrail, AuditedCall, CallEnd};
 use super::Admin;
 use super::error::AdminError;
 
-/// What is noted of a call before it is made.
+/// The description of a request in the audit log.
 pub(super) struct AuditEvent {
-    pub(super) call: &'static str,
-    pub(super) about: Option<String>,
-    pub(super) detail: Option<String>,
+    call: &'static str,
+    about: Option<String>,
+    detail: Option<String>,
 }
 
 impl AuditEvent {
@@ -40,7 +40,7 @@ impl AuditEvent {
 }
 
 impl Admin {
-    /// Does what changes something, and notes it (see [`audited`]).
+    /// Runs `work` and records it in the audit log; see [`audited`].
     pub(super) async fn audited<T: Send + 'static>(
         &self,
         event: AuditEvent,
@@ -50,8 +50,8 @@ impl Admin {
     }
 }
 
-/// Does what changes something: it is noted first, and afterwards how it ended. What was begun is
-/// done to its end, even if whoever asked for it is gone by then.
+/// Records `event`, runs `work` and records its outcome. The work runs to completion even if the
+/// client disconnects.
 async fn audited<T: Send + 'static>(
     trail: Arc<dyn AuditTrail>,
     clock: fn() -> u64,
@@ -64,7 +64,7 @@ async fn audited<T: Send + 'static>(
         about: event.about,
         detail: event.detail,
     };
-    let doing = tokio::spawn(async move {
+    let task = tokio::spawn(async move {
         let number = trail.begin_call(&call).await?;
         let done = work.await;
         let end = CallEnd {
@@ -72,12 +72,12 @@ async fn audited<T: Send + 'static>(
             error: done.as_ref().err().map(|error| error.why.clone()),
         };
         if let Err(error) = trail.end_call(number, &end).await {
-            tracing::warn!(%error, "how a call of the operator's ended could not be noted");
+            tracing::warn!(%error, "could not record the outcome of an admin request");
         }
         done
     });
-    doing.await.unwrap_or_else(|_| {
-        let why = "the host failed at it; what it printed says where";
+    task.await.unwrap_or_else(|_| {
+        let why = "internal error; see the host's standard error";
         Err(AdminError::new(StatusCode::INTERNAL_SERVER_ERROR, why))
     })
 }
@@ -93,7 +93,7 @@ mod tests {
 
     use super::*;
 
-    /// Keeps calls in memory, and fails where it is told to.
+    /// An in-memory audit log with injectable failures.
     #[derive(Default)]
     struct Trail {
         calls: Mutex<Vec<(AuditedCall, Option<CallEnd>)>>,
@@ -133,82 +133,83 @@ mod tests {
         }
     }
 
-    /// Makes a call that does `work`, and gives its answer and how it is noted to have ended.
-    async fn made(
+    /// Audits `work`, and returns its result and the recorded outcomes.
+    async fn run_audited(
         trail: Trail,
         work: impl Future<Output = Result<(), AdminError>> + Send + 'static,
     ) -> (Result<(), StatusCode>, Vec<Option<Option<String>>>) {
         let trail = Arc::new(trail);
-        let event = AuditEvent::new("quota").about("somebody").detail(5);
-        let answer = audited(Arc::clone(&trail) as _, || 7, event, work).await;
+        let event = AuditEvent::new("quota").about("subject").detail(5);
+        let result = audited(Arc::clone(&trail) as _, || 7, event, work).await;
         let calls = trail.calls.lock().unwrap();
         for (call, _) in calls.iter() {
             let parts = (call.at, call.call.as_str(), call.about.as_deref());
-            assert_eq!(parts, (7, "quota", Some("somebody")));
+            assert_eq!(parts, (7, "quota", Some("subject")));
             assert_eq!(call.detail.as_deref(), Some("5"));
         }
         let ends = calls
             .iter()
             .map(|(_, end)| end.clone().map(|end| end.error));
-        (answer.map_err(|error| error.status), ends.collect())
+        (result.map_err(|error| error.status), ends.collect())
     }
 
     #[tokio::test]
-    async fn a_call_is_noted_with_how_it_ended() {
-        let (answer, ends) = made(Trail::default(), async { Ok(()) }).await;
-        assert_eq!((answer, ends), (Ok(()), vec![Some(None)]));
-        let (answer, ends) = made(Trail::default(), async { Err(AdminError::invalid("no")) }).await;
+    async fn the_outcome_is_recorded() {
+        let (result, ends) = run_audited(Trail::default(), async { Ok(()) }).await;
+        assert_eq!((result, ends), (Ok(()), vec![Some(None)]));
+        let (result, ends) =
+            run_audited(Trail::default(), async { Err(AdminError::invalid("no")) }).await;
         let expected = vec![Some(Some("no".to_owned()))];
         assert_eq!(
-            (answer, ends),
+            (result, ends),
             (Err(StatusCode::UNPROCESSABLE_ENTITY), expected)
         );
     }
 
     #[tokio::test]
-    async fn what_cannot_be_noted_is_not_done() {
+    async fn work_is_skipped_if_its_start_cannot_be_recorded() {
         let trail = Trail {
             fails_to_begin: true,
             ..Trail::default()
         };
-        let work = async { panic!("it was done") };
-        let (answer, ends) = made(trail, work).await;
+        let work = async { panic!("the work ran") };
+        let (result, ends) = run_audited(trail, work).await;
         assert_eq!(
-            (answer, ends),
+            (result, ends),
             (Err(StatusCode::SERVICE_UNAVAILABLE), vec![])
         );
     }
 
     #[tokio::test]
-    async fn what_was_done_is_answered_so_even_if_its_end_cannot_be_noted() {
+    async fn success_is_returned_even_if_it_cannot_be_recorded() {
         let trail = Trail {
             fails_to_end: true,
             ..Trail::default()
         };
-        let (answer, ends) = made(trail, async { Ok(()) }).await;
-        assert_eq!((answer, ends), (Ok(()), vec![None]));
+        let (result, ends) = run_audited(trail, async { Ok(()) }).await;
+        assert_eq!((result, ends), (Ok(()), vec![None]));
     }
 
     #[tokio::test]
-    async fn a_call_that_the_host_fails_at_is_noted_without_an_end() {
-        let (answer, ends) = made(Trail::default(), async { panic!("a defect") }).await;
+    async fn a_panic_leaves_an_unfinished_entry() {
+        let (result, ends) = run_audited(Trail::default(), async { panic!("a defect") }).await;
         assert_eq!(
-            (answer, ends),
+            (result, ends),
             (Err(StatusCode::INTERNAL_SERVER_ERROR), vec![None])
         );
     }
 
     #[tokio::test]
-    async fn what_was_begun_is_done_even_if_nobody_waits_for_it() {
+    async fn work_completes_after_the_client_disconnects() {
         let trail = Arc::new(Trail::default());
-        let (go_on, told_to) = oneshot::channel::<()>();
+        let (resume, resumed) = oneshot::channel::<()>();
         let (done, is_done) = oneshot::channel();
         let work = async move {
-            told_to.await.unwrap();
+            resumed.await.unwrap();
             done.send(()).unwrap();
             Ok(())
         };
-        let asked = audited(
+        let request = audited(
             Arc::clone(&trail) as _,
             || 7,
             AuditEvent::new("flush"),
@@ -216,14 +217,14 @@ mod tests {
         );
         tokio::select! {
             biased;
-            _ = asked => panic!("it ended early"),
+            _ = request => panic!("it ended early"),
             () = async {
                 while trail.calls.lock().unwrap().is_empty() {
                     tokio::task::yield_now().await;
                 }
             } => {}
         }
-        go_on.send(()).unwrap();
+        resume.send(()).unwrap();
         is_done.await.unwrap();
         while trail.calls.lock().unwrap()[0].1.is_none() {
             tokio::task::yield_now().await;
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_is_killed_in_a_call_leaves_it_without_an_end() {
+    fn a_crash_leaves_an_unfinished_entry() {
         let folder = tempfile::tempdir().unwrap();
         let runtime = || tokio::runtime::Runtime::new().unwrap();
         let killed = runtime();

@@ -1,4 +1,4 @@
-//! The document that describes the operator's calls, as OpenAPI has it.
+//! The OpenAPI description of the admin API.
 
 use std::sync::Arc;
 
@@ -12,13 +12,12 @@ use super::error::AdminError;
 
 const TOKEN: &str = "token";
 
-/// What the document says besides the calls.
+/// The document's title, version and security scheme.
 pub(super) fn head() -> OpenApi {
     let info = InfoBuilder::new()
-        .title("Holdfast: the operator's calls")
+        .title("Holdfast admin API")
         .description(Some(
-            "On the port of the metrics. Every call shows the token of the data folder's \
-             admin.token as a bearer.",
+            "Served on `admin-listen`. Every request needs the admin token as a bearer token.",
         ))
         .version(env!("CARGO_PKG_VERSION"));
     let bearer = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));

@@ -1,4 +1,4 @@
-//! Why a space is held, or isn't.
+//! The route that explains whether and why a space is hosted.
 
 use std::sync::Arc;
 
@@ -14,42 +14,42 @@ use super::Admin;
 use super::carried::parse_space;
 use super::error::AdminError;
 
-/// Why a space is held, or isn't.
+/// A space's hosting state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SpaceView {
     /// The space's id.
     pub space: String,
-    /// Whether it is held.
+    /// Whether the space is hosted.
     pub is_held: bool,
-    /// Whether the operator says that it is.
+    /// Whether the operator added it with `carry add`.
     pub by_operator: bool,
-    /// The subscriptions that ask for it.
+    /// The subscriptions that reference it.
     pub asked: Vec<AskingView>,
     /// Whether the operator suspended it.
     pub is_suspended: bool,
-    /// Whether it takes in nothing but its own records.
+    /// Whether it accepts only `sys.*` records.
     pub is_frozen: bool,
-    /// Whether its files wait, since nobody who asks for it has room.
+    /// Whether file transfers are paused because every referencing subscription is at its quota.
     pub do_files_wait: bool,
-    /// From when on what is stored of it is deleted, in seconds since 1970, if nobody asks for it
-    /// until then. Null where it stays.
+    /// When its data may be deleted if it stays unreferenced, in seconds since 1970. Null if no
+    /// deletion is scheduled.
     pub delete_at: Option<u64>,
 }
 
-/// A subscription that asks for a space.
+/// A subscription's reference to a space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AskingView {
-    /// The subscription: a DID, or `space:` and the space's own id where it pays for itself.
+    /// The subscription id: a DID, or `space:<id>` for a space's own subscription.
     pub subscription: String,
-    /// Whether it is the subscription's carry space, and not one that a pass names.
+    /// True for the subscription's carry space, false for a space named by a pass.
     pub is_carry_space: bool,
-    /// Whether it waits for room.
+    /// Whether the space is waiting for quota.
     pub waits: bool,
 }
 
 impl SpaceView {
-    fn of(space: &ContentId, why: WhyHeld) -> SpaceView {
-        let asked = why.asked.iter().filter_map(|(reason, waits)| {
+    fn of(space: &ContentId, state: WhyHeld) -> SpaceView {
+        let asked = state.asked.iter().filter_map(|(reason, waits)| {
             Some(AskingView {
                 subscription: subscription_of(reason, space)?.to_string(),
                 is_carry_space: matches!(reason, Reason::CarrySpace(_)),
@@ -58,18 +58,18 @@ impl SpaceView {
         });
         SpaceView {
             space: space.to_string(),
-            is_held: why.is_held,
-            by_operator: why.by_operator,
+            is_held: state.is_held,
+            by_operator: state.by_operator,
             asked: asked.collect(),
-            is_suspended: why.is_suspended,
-            is_frozen: why.is_frozen,
-            do_files_wait: why.do_files_wait,
-            delete_at: why.delete_at,
+            is_suspended: state.is_suspended,
+            is_frozen: state.is_frozen,
+            do_files_wait: state.do_files_wait,
+            delete_at: state.delete_at,
         }
     }
 }
 
-/// Why a space is held, or isn't.
+/// Explains whether and why a space is hosted.
 #[utoipa::path(
     get,
     path = "/admin/spaces/{space}",
@@ -80,7 +80,7 @@ pub(super) async fn space(
     Path(space): Path<String>,
 ) -> Result<Json<SpaceView>, AdminError> {
     let id = parse_space(&space)?;
-    let why = admin.hosting.why_held(&id).await?;
-    let why = why.ok_or_else(|| AdminError::not_found("the host knows nothing of the space"))?;
-    Ok(Json(SpaceView::of(&id, why)))
+    let state = admin.hosting.why_held(&id).await?;
+    let state = state.ok_or_else(|| AdminError::not_found("unknown space"))?;
+    Ok(Json(SpaceView::of(&id, state)))
 }

@@ -1,4 +1,4 @@
-//! What the operator is told of a subscription.
+//! The admin API's representations of a subscription.
 
 use hosting::policy::Policy;
 use hosting::room::{InTheWay, Room};
@@ -7,22 +7,22 @@ use serde::{Deserialize, Serialize};
 use store::RoomTaken;
 use utoipa::ToSchema;
 
-/// A subscription, as it is listed.
+/// A subscription's summary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SubscriptionView {
-    /// Whose it is: a DID, or `space:` and the id of a space that pays for itself.
+    /// A DID, or `space:<id>` for a space's own subscription.
     pub id: String,
     /// `active`, `grace` or `lapsed`.
     pub state: String,
-    /// Until when it is paid, in seconds since 1970; 0 before any payment.
+    /// The end of the paid period, in seconds since 1970; 0 before any payment.
     pub paid_until: u64,
-    /// When it was made, in seconds since 1970.
+    /// The creation time, in seconds since 1970.
     pub since: u64,
-    /// What its spaces may take, in bytes; null for any.
+    /// The storage quota in bytes; null if unlimited.
     pub quota: Option<u64>,
-    /// Whether that was set for it alone.
+    /// Whether the quota overrides the host's default.
     pub has_own_quota: bool,
-    /// The account whose spaces are carried for it.
+    /// The account that attached a carry space, if any.
     pub account: Option<String>,
     /// That account's carry space.
     pub carry_space: Option<String>,
@@ -44,57 +44,55 @@ impl SubscriptionView {
     }
 }
 
-/// A subscription, and what it has carried.
+/// A subscription and its storage usage.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SubscriptionDetails {
     /// The subscription.
     pub subscription: SubscriptionView,
-    /// What its spaces take; null where it has neither a carry space nor the pass of a space that pays
-    /// for itself.
+    /// The usage; null if neither a carry space nor a space's own pass is attached.
     pub room: Option<RoomView>,
 }
 
-/// What a subscription's spaces take, and may.
+/// A subscription's storage usage and quota.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RoomView {
-    /// Whether the account is suspended, or the space that pays for itself, so that nothing is held for
-    /// it.
+    /// Whether the subscribing account or space is suspended.
     pub is_suspended: bool,
     /// Bytes that count against the quota.
     pub bytes: u64,
-    /// What they may take, in bytes; null for any. Where several subscriptions have the carry space
-    /// attached, it is the most that one of them gives.
+    /// The quota in bytes; null if unlimited. If several subscriptions share the carry space, the
+    /// largest quota applies.
     pub quota: Option<u64>,
-    /// Whether a space that is passed now would wait.
+    /// Whether a newly passed space would have to wait for quota.
     pub is_full: bool,
     /// Bytes of the carry space itself, if there is one.
     pub carry_space_bytes: u64,
-    /// The spaces passed, in the order they were first seen.
+    /// The spaces named by passes, in the order they were first seen.
     pub spaces: Vec<PassedView>,
 }
 
-/// A space that a subscription asks for.
+/// The usage of one space that a subscription references.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PassedView {
     /// The space's id.
     pub space: String,
-    /// Bytes kept of it.
+    /// Bytes stored.
     pub bytes: u64,
-    /// How it stands.
+    /// The quota's effect on the space.
     pub standing: Standing,
 }
 
-/// How a space stands that a subscription asks for, by the room there is now.
+/// The effect of a subscription's quota on one space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Standing {
-    /// There is room for it.
+    /// The space is hosted normally.
     Carried,
-    /// It takes in nothing but its own records, since the subscription's spaces take far too much.
+    /// Only `sys.*` records are accepted, because usage is far above the quota.
     Frozen,
-    /// It waits, since the subscription's spaces take all they may.
+    /// Not hosted yet, because the byte quota is used up.
     WaitsForBytes,
-    /// It waits, since there are as many as there may be.
+    /// Not hosted yet, because the limit on the number of spaces is reached.
     WaitsForPlace,
 }
 

@@ -1,4 +1,4 @@
-//! Subscriptions as the operator sees and changes them.
+//! The routes that list, inspect and update subscriptions.
 
 use std::sync::Arc;
 
@@ -19,12 +19,12 @@ use super::{Admin, PAGE};
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct SubscriptionPage {
-    /// Only subscriptions after this one.
+    /// Returns only subscriptions with a greater id.
     #[serde(default)]
     after: Option<String>,
 }
 
-/// What a subscription's spaces may take.
+/// A subscription's new storage quota.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QuotaRequest {
@@ -32,7 +32,7 @@ pub struct QuotaRequest {
     pub bytes: u64,
 }
 
-/// Until when a subscription is paid.
+/// The new end of a subscription's paid period.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PaidUntilRequest {
@@ -40,7 +40,7 @@ pub struct PaidUntilRequest {
     pub at: u64,
 }
 
-/// Subscriptions by id: at most 500.
+/// Lists up to 500 subscriptions, ordered by id.
 #[utoipa::path(
     get,
     path = "/admin/subscriptions",
@@ -62,7 +62,7 @@ pub(super) async fn subscriptions(
     ))
 }
 
-/// One subscription, with what it has carried.
+/// Returns a subscription and its storage usage.
 #[utoipa::path(
     get,
     path = "/admin/subscriptions/{id}",
@@ -74,12 +74,12 @@ pub(super) async fn subscription(
 ) -> Result<Json<SubscriptionDetails>, AdminError> {
     let policy = admin.service()?.policy();
     let found = admin.find(&parse_id(&id)?).await?;
-    let room = admin.room_of(&found, policy).await?;
+    let room = admin.usage(&found, policy).await?;
     let subscription = SubscriptionView::of(&found, policy, (admin.clock)());
     Ok(Json(SubscriptionDetails { subscription, room }))
 }
 
-/// Sets what a subscription's spaces may take.
+/// Sets a subscription's storage quota.
 #[utoipa::path(
     put,
     path = "/admin/subscriptions/{id}/quota",
@@ -90,11 +90,11 @@ pub(super) async fn set_quota(
     Path(id): Path<String>,
     Json(request): Json<QuotaRequest>,
 ) -> Result<Json<SubscriptionView>, AdminError> {
-    let bytes = as_whole_number(request.bytes)?;
+    let bytes = safe_integer(request.bytes)?;
     admin.change_quota(&id, Some(bytes)).await
 }
 
-/// Has a subscription's spaces take what those of all others may.
+/// Resets a subscription's quota to the host's default.
 #[utoipa::path(
     delete,
     path = "/admin/subscriptions/{id}/quota",
@@ -107,9 +107,7 @@ pub(super) async fn unset_quota(
     admin.change_quota(&id, None).await
 }
 
-/// Sets until when a subscription is paid, be it later or earlier than before. One that the host
-/// doesn't know yet is made: the account can have its spaces carried from then on, or the space itself
-/// (08 §8.2).
+/// Extends or shortens the paid period, creating the subscription if necessary (08 §8.2).
 #[utoipa::path(
     put,
     path = "/admin/subscriptions/{id}/paid-until",
@@ -120,17 +118,17 @@ pub(super) async fn set_paid_until(
     Path(id): Path<String>,
     Json(request): Json<PaidUntilRequest>,
 ) -> Result<Json<SubscriptionView>, AdminError> {
-    let at = as_whole_number(request.at)?;
+    let at = safe_integer(request.at)?;
     let event = AuditEvent::new("paid-until").detail(at);
     let change = move |it: &mut Subscription| it.paid_until = at;
-    admin.change(&id, event, Unknown::IsMade, change).await
+    admin.change(&id, event, IfMissing::Create, change).await
 }
 
-/// What becomes of a change of a subscription that the host doesn't know.
+/// How an update treats a subscription that does not exist.
 #[derive(Clone, Copy)]
-enum Unknown {
-    IsMade,
-    IsRefused,
+enum IfMissing {
+    Create,
+    Reject,
 }
 
 impl Admin {
@@ -139,7 +137,7 @@ impl Admin {
         found.ok_or_else(|| AdminError::not_found("there is no such subscription"))
     }
 
-    async fn room_of(
+    async fn usage(
         &self,
         subscription: &Subscription,
         policy: &Policy,
@@ -167,21 +165,21 @@ impl Admin {
         quota: Option<u64>,
     ) -> Result<Json<SubscriptionView>, AdminError> {
         let service = Arc::clone(self.service()?);
-        let told = quota.map_or("default".to_owned(), |bytes| bytes.to_string());
-        let event = AuditEvent::new("quota").detail(told);
+        let detail = quota.map_or("default".to_owned(), |bytes| bytes.to_string());
+        let event = AuditEvent::new("quota").detail(detail);
         let change = move |it: &mut Subscription| it.quota = quota;
-        let changed = self.change(id, event, Unknown::IsRefused, change).await?;
-        // SubscriptionService does so every few minutes: what fits into the new quota needn't wait for that.
+        let changed = self.change(id, event, IfMissing::Reject, change).await?;
+        // Applies the new quota without waiting for the leader's next scan.
         service.measure().await?;
         Ok(changed)
     }
 
-    /// Changes a subscription, however many others do at the same time.
+    /// Updates a subscription, retrying on concurrent modification.
     async fn change(
         self: Arc<Self>,
         id: &str,
         event: AuditEvent,
-        unknown: Unknown,
+        if_missing: IfMissing,
         change: impl Fn(&mut Subscription) + Send + 'static,
     ) -> Result<Json<SubscriptionView>, AdminError> {
         let service = Arc::clone(self.service()?);
@@ -190,9 +188,9 @@ impl Admin {
         let changed = self.audited(event.about(id), async move {
             loop {
                 let now = (admin.clock)();
-                let before = match unknown {
-                    Unknown::IsRefused => Some(admin.find(&id).await?),
-                    Unknown::IsMade => admin.hosting.subscription(&id).await?,
+                let before = match if_missing {
+                    IfMissing::Reject => Some(admin.find(&id).await?),
+                    IfMissing::Create => admin.hosting.subscription(&id).await?,
                 };
                 let replaces = before.as_ref().map(|before| before.revision);
                 let mut subscription = before.unwrap_or_else(|| Subscription::new(id, now));
@@ -200,7 +198,7 @@ impl Admin {
                 subscription.revision += 1;
                 let next = SubscriptionChange::new(&subscription, replaces);
                 if admin.hosting.write_subscription(&next).await? != Written::Changed {
-                    // What the bucket doesn't take now it gets later.
+                    // The change is committed; the leader retries a backup that is late.
                     service.settle(&id, subscription.revision).await;
                     return Ok(SubscriptionView::of(&subscription, service.policy(), now));
                 }
@@ -210,17 +208,17 @@ impl Admin {
     }
 }
 
-/// A subscription's id. One of a space may be written without what it begins with.
+/// Parses a subscription id. The `space:` prefix is optional.
 fn parse_id(text: &str) -> Result<SubscriptionId, AdminError> {
     let space = super::carried::parse_space(text).map(SubscriptionId::Space);
     space.or_else(|_| SubscriptionId::parse(text).map_err(AdminError::invalid))
 }
 
-/// What is told to devices must be a number that they read as it is (02 §1).
-fn as_whole_number(number: u64) -> Result<u64, AdminError> {
+/// Rejects numbers that clients cannot represent exactly (02 §1).
+fn safe_integer(number: u64) -> Result<u64, AdminError> {
     if number > GREATEST_WHOLE_NUMBER {
-        let why = format!("expected a number up to {GREATEST_WHOLE_NUMBER}");
-        return Err(AdminError::invalid(why));
+        let message = format!("expected a number up to {GREATEST_WHOLE_NUMBER}");
+        return Err(AdminError::invalid(message));
     }
     Ok(number)
 }

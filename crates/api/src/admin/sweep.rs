@@ -1,4 +1,4 @@
-//! A sweep at the operator's word.
+//! The route that runs a sweep on demand.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use crate::hosting::SweepReport;
 
-/// Ends what nobody pays for any more, without waiting for the next time that it is due.
+/// Removes lapsed subscriptions now, without waiting for the leader's next sweep.
 #[utoipa::path(
     post,
     path = "/admin/sweep",
