@@ -26,7 +26,9 @@ const TOLERANCE: i64 = 120;
 /// A smaller lag, in seconds, is ordinary downtime and not reported.
 const REPORTED_LAG: u64 = 3_600;
 
-pub(crate) const SELECT: &str = "SELECT * FROM retention_clock WHERE id = 1";
+pub(crate) const SELECT: &str =
+    "SELECT version, uptime, period_end, trusted, candidate, high_water,
+    observed FROM retention_clock WHERE id = 1";
 
 pub(crate) const NEWEST_SUBSCRIPTION: &str = "SELECT max(since) FROM subscriptions";
 

@@ -1,35 +1,103 @@
 //! Shards and the leases that grant the right to write them.
 
+use std::fmt;
 use std::time::Duration;
 
-/// One of the parts that the spaces of a deployment are divided into. A space's
-/// shard is a hash of its id; how many there are is the store's (SQLite: 1).
+use backon::{ExponentialBuilder, Retryable};
+
+use crate::{ClusterStore, StoreError};
+
+const STILL_LOCKED: &str = "a transaction of the shard's previous owner is still open; \
+    find it in pg_stat_activity and terminate it";
+
+/// A partition of the spaces, by a hash of their ids. SQLite has one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Shard(pub u32);
 
-/// A process that may hold leases: 16 random bytes drawn when it starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+impl Shard {
+    /// A pseudo-shard without spaces. Its lease is the [`LeaderLease`].
+    pub const LEADER: Shard = Shard(i32::MAX.cast_unsigned());
+}
+
+/// A process that may hold leases: 16 random bytes drawn when it starts. Displayed in hex.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Holder(pub [u8; 16]);
 
-/// The right to write one shard, until it runs out or the term is raised.
+impl fmt::Display for Holder {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{:032x}", u128::from_be_bytes(self.0))
+    }
+}
+
+/// The right to write one shard, until it is released or taken over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// The shard it gives.
+    /// The leased shard.
     pub shard: Shard,
     /// The owner.
     pub holder: Holder,
-    /// Raised by one with every take-over; fences every write.
+    /// Incremented by every takeover; fences every write.
     pub term: u64,
 }
 
-/// The answer to asking for a lease.
+/// The right to run the singleton jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaderLease(Lease);
+
+impl LeaderLease {
+    /// `None` unless `lease` is for [`Shard::LEADER`].
+    pub fn new(lease: Lease) -> Option<LeaderLease> {
+        (lease.shard == Shard::LEADER).then_some(LeaderLease(lease))
+    }
+
+    /// The underlying lease, for renewal, release and fencing.
+    pub fn lease(&self) -> &Lease {
+        &self.0
+    }
+
+    /// Increases with every change of leader.
+    pub fn term(&self) -> u64 {
+        self.0.term
+    }
+}
+
+/// The outcome of [`crate::Store::take_lease`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TakeLease {
-    /// It is the asker's now.
+    /// The caller holds the lease.
     Taken(Lease),
-    /// Another holder has it.
+    /// Another process holds it.
     HeldByOther {
-        /// For this long yet by the database's clock, unless it is prolonged or given back.
+        /// Time to expiry by the database's clock, unless the lease is renewed or released.
         runs_out_in: Duration,
     },
+}
+
+/// Acquires one lease, retrying while the previous owner's transactions end.
+pub(crate) async fn take(
+    store: &(impl ClusterStore + ?Sized),
+    shard: Shard,
+    holder: Holder,
+    ttl: Duration,
+) -> Result<TakeLease, StoreError> {
+    let attempt = || async {
+        if let Some(lease) = store.acquire_leases(holder, &[shard], ttl).await?.pop() {
+            return Ok(TakeLease::Taken(lease));
+        }
+        match store.cluster_snapshot().await?.lease(shard) {
+            Some(status) if status.lease.holder != holder => Ok(TakeLease::HeldByOther {
+                runs_out_in: status.expires_in,
+            }),
+            _ => Err(StoreError::Aborted(STILL_LOCKED.to_owned())),
+        }
+    };
+    let backoff = ExponentialBuilder::new()
+        .with_min_delay(Duration::from_millis(10))
+        .with_max_times(10);
+    let is_retryable = |error: &StoreError| matches!(error, StoreError::Aborted(_));
+    attempt.retry(backoff).when(is_retryable).await
+}
+
+pub(crate) fn fenced_unless(is_current: bool) -> Result<(), StoreError> {
+    is_current.then_some(()).ok_or(StoreError::Fenced)
 }

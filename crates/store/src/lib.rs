@@ -17,6 +17,7 @@ mod around;
 mod audit;
 mod batch;
 mod clock;
+mod cluster;
 mod codec;
 mod failure;
 mod files;
@@ -30,6 +31,7 @@ mod reasons;
 mod recovery;
 mod room;
 mod runs;
+mod schema;
 mod segments;
 mod sqlite;
 mod subscriptions;
@@ -52,9 +54,12 @@ use minca_sync::shallow::Depth;
 pub use around::{Answer, Around, Step, StepKind, StoreAround};
 pub use audit::{AUDIT_SECONDS, AuditEntry, AuditTrail, AuditedCall, CallEnd};
 pub use clock::{ClockProblem, ClockState, ClockStatus, ClockStore, RetentionClock, check_clock};
+pub use cluster::notifications::{Listener, Topic};
+pub use cluster::snapshot::{ClusterSnapshot, LeaseStatus, WorkerStatus};
+pub use cluster::{ClusterStore, WorkerInfo, WorkerLoad};
 pub use files::{DroppedFile, FileUpload, KeptFile};
 pub use folder::{make_folder, sync_folder};
-pub use lease::{Holder, Lease, Shard, TakeLease};
+pub use lease::{Holder, LeaderLease, Lease, Shard, TakeLease};
 pub use postgres::{PostgresReader, PostgresStore};
 pub use proving::Tally;
 pub use reader::{HeldSpace, SpaceReader};
@@ -179,7 +184,7 @@ pub enum StoreError {
     /// What is stored is not what this program writes. Trying again won't help.
     #[error("the database has invalid contents: {0}; check it with `holdfast verify`")]
     Corrupt(String),
-    /// The schema is not one this program knows.
+    /// The schema is older than this program's, or newer and not declared compatible with it.
     #[error("the database's schema is at version {found}, and this program's is version {known}")]
     UnknownSchema {
         /// The last migration the database has been through.
@@ -202,26 +207,28 @@ pub enum BatchError {
 
 /// Where a host's entries live. One conformance suite runs against every kind.
 #[async_trait]
-pub trait Store: ClockStore + Send + Sync + 'static {
+pub trait Store: ClockStore + ClusterStore + Send + Sync + 'static {
     /// How many shards spaces are divided into.
     fn shards(&self) -> u32;
 
     /// The shard a space is in.
     fn shard_of(&self, space: &ContentId) -> Shard;
 
-    // Who owns what.
+    // Single leases, for commands. Workers use the batches of `ClusterStore`.
 
-    /// Takes a shard's lease if it is free, run out or already this holder's;
-    /// raises the term unless it is this holder's own and still running.
+    /// Like [`ClusterStore::acquire_leases`] for one shard, but waits for the previous owner's
+    /// transactions to end. [`StoreError::Aborted`] if that takes over ten seconds.
     async fn take_lease(
         &self,
         shard: Shard,
         holder: Holder,
-        lasts: Duration,
-    ) -> Result<TakeLease, StoreError>;
-    /// Prolongs a lease from the database's now. [`StoreError::Fenced`] if it was taken over.
-    async fn renew_lease(&self, lease: &Lease, lasts: Duration) -> Result<(), StoreError>;
-    /// Gives a lease back, so that the next holder need not wait.
+        ttl: Duration,
+    ) -> Result<TakeLease, StoreError> {
+        lease::take(self, shard, holder, ttl).await
+    }
+    /// Renews a lease for `ttl`. [`StoreError::Fenced`] if it was taken over.
+    async fn renew_lease(&self, lease: &Lease, ttl: Duration) -> Result<(), StoreError>;
+    /// Releases a lease. [`StoreError::Fenced`] if it is no longer current.
     async fn release_lease(&self, lease: &Lease) -> Result<(), StoreError>;
 
     // Which spaces the host holds.

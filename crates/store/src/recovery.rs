@@ -151,20 +151,23 @@ impl RollbackDetector {
 pub(crate) const WATERMARK: &str = "SELECT checkpoint, epoch, recovering FROM watermark WHERE one";
 
 pub(crate) const COUNTERS: &str = "SELECT w.checkpoint, w.epoch, CAST(l.shard AS bigint), l.writes
-    FROM watermark w LEFT JOIN leases l ON l.shard >= 0 WHERE w.one";
+    FROM watermark w LEFT JOIN shard_writes l ON l.shard >= 0 WHERE w.one";
 
 pub(crate) const ADVANCE: &str =
     "UPDATE watermark SET checkpoint = checkpoint + 1 WHERE one RETURNING checkpoint";
 
 /// An upsert needs the primary key, which `pg_restore` creates only after loading the data. So a
 /// recovery cannot begin on a half-loaded dump.
-pub(crate) const BEGIN_RECOVERY: &str = "INSERT INTO watermark AS w VALUES (true, $2, $1 + 1, true)
+pub(crate) const BEGIN_RECOVERY: &str =
+    "INSERT INTO watermark AS w (one, checkpoint, epoch, recovering)
+    VALUES (true, $2, $1 + 1, true)
     ON CONFLICT (one) DO UPDATE SET epoch = excluded.epoch, recovering = true,
         checkpoint = CASE WHEN w.checkpoint > $2 THEN w.checkpoint ELSE $2 END
     WHERE w.epoch = $1";
 
 /// The next holder gets a new term, and with it store writers whose counters were never used.
-pub(crate) const REVOKE_LEASES: &str = "UPDATE leases SET holder = NULL";
+/// The condition makes Postgres lock the rows in shard order, as heartbeats do.
+pub(crate) const REVOKE_LEASES: &str = "UPDATE leases SET holder = NULL WHERE shard >= 0";
 
 /// Includes spaces that are not hosted, in case they are hosted again.
 pub(crate) const INVALIDATE_SHARD: [&str; 2] = [

@@ -1,5 +1,6 @@
 //! Something done around each step of a store: counting it, telling of failures, having it fail.
 
+mod cluster;
 mod store;
 
 use std::sync::Arc;

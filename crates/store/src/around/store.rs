@@ -12,9 +12,9 @@ use minca_sync::shallow::Depth;
 
 use super::{Answer, Around, Step, StoreAround};
 use crate::{
-    Backlog, BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, Holder, KeptFile,
-    Lease, LostSpace, NewSpace, Replacement, SegmentKey, SegmentRow, Shard, SpaceBatch, Store,
-    StoreWriter, TakeLease, Tally, UnlistedSpace,
+    Backlog, BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, KeptFile, Lease,
+    LostSpace, NewSpace, Replacement, SegmentKey, SegmentRow, Shard, SpaceBatch, Store,
+    StoreWriter, Tally, UnlistedSpace,
 };
 
 #[async_trait]
@@ -25,11 +25,6 @@ impl<A: Around> Store for StoreAround<A> {
 
     fn shard_of(&self, space: &ContentId) -> Shard {
         self.store.shard_of(space)
-    }
-
-    async fn take_lease(&self, shard: Shard, holder: Holder, lasts: Duration) -> Answer<TakeLease> {
-        let step = self.store.take_lease(shard, holder, lasts);
-        self.around.around(Step::lease("take_lease"), step).await
     }
 
     async fn renew_lease(&self, lease: &Lease, lasts: Duration) -> Answer<()> {

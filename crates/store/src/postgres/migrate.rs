@@ -1,4 +1,4 @@
-//! The schema: bringing it up to date, and telling whether it is this program's.
+//! Schema migration and the compatibility check.
 
 use sqlx::migrate::{MigrateError, Migrator};
 use sqlx::{Connection, PgConnection};
@@ -6,8 +6,8 @@ use sqlx::{Connection, PgConnection};
 use super::connect::Session;
 use super::error::failed;
 use super::{OpenError, PostgresOptions};
-use crate::StoreError;
-use crate::failure::{corrupt, unavailable};
+use crate::failure::corrupt;
+use crate::{StoreError, schema};
 
 static MIGRATIONS: Migrator = sqlx::migrate!("../../migrations/postgres");
 
@@ -15,12 +15,10 @@ static MIGRATIONS: Migrator = sqlx::migrate!("../../migrations/postgres");
 /// will be hosts, so that they can be dealt out evenly.
 pub const DEFAULT_SHARDS: u32 = 64;
 
-/// What connections and vacuuming write of tables goes on to the disk soon. Left in the system's
-/// memory it comes all at once with whoever syncs next, and commits wait behind it for half a second,
-/// where much is uploaded. Only a setting of the database's reaches vacuuming. It isn't
-/// made where somebody chose another, where the login may not, where Postgres doesn't know it (on
-/// Windows), or where another process makes it in the same moment.
-const WRITE_ON_SOON: &str = "DO $$ BEGIN
+/// Makes backends, including autovacuum, write back dirty pages early. Otherwise the next fsync
+/// flushes them all at once and stalls commits during large uploads. Skipped if the operator chose
+/// a value, the role lacks the privilege, the platform lacks the setting, or another run races.
+const EARLY_WRITEBACK: &str = "DO $$ BEGIN
     IF (SELECT source FROM pg_settings WHERE name = 'backend_flush_after') = 'default' THEN
         EXECUTE format('ALTER DATABASE %I SET backend_flush_after = %L', current_database(), '256kB');
     END IF;
@@ -28,7 +26,7 @@ EXCEPTION WHEN insufficient_privilege OR invalid_parameter_value OR unique_viola
     THEN NULL;
 END $$";
 
-/// What [`migrate`] found and made.
+/// The result of [`migrate`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Migrated {
     /// The last migration the database had been through; 0 for an empty one.
@@ -39,13 +37,12 @@ pub struct Migrated {
     pub shards: u32,
 }
 
-/// Brings a database's schema up to this program's, under an advisory lock, so that of
-/// several that do it at once one does. An empty database is divided into `shards`, or
-/// [`DEFAULT_SHARDS`]; any other keeps the number it has, which must be the one asked for, if one was.
+/// Applies the missing migrations under an advisory lock, so concurrent runs are safe. A newer
+/// schema is left unchanged. A new database gets `shards` shards, or [`DEFAULT_SHARDS`].
 ///
 /// # Errors
-/// [`OpenError`]; [`StoreError::UnknownSchema`] within it where a newer program has been
-/// at the database, which is left as it is.
+/// [`OpenError::Shards`] if the database has a different number of shards;
+/// [`StoreError::UnknownSchema`] if its schema is newer and incompatible; connection errors.
 pub async fn migrate(
     options: &PostgresOptions,
     shards: Option<u32>,
@@ -57,11 +54,12 @@ pub async fn migrate(
     };
     let mut connection = options.connector.connect(session).await?;
     let from = found(&mut connection).await?;
-    if from > known() {
-        return Err(unknown(from).into());
-    }
-    MIGRATIONS.run(&mut connection).await.map_err(migrating)?;
-    sqlx::raw_sql(WRITE_ON_SOON)
+    schema::tolerant(&MIGRATIONS)
+        .run(&mut connection)
+        .await
+        .map_err(migrating)?;
+    let to = check_schema(&mut connection).await?;
+    sqlx::raw_sql(EARLY_WRITEBACK)
         .execute(&mut connection)
         .await
         .map_err(failed)?;
@@ -76,18 +74,25 @@ pub async fn migrate(
         Some(asked) if asked != found => Err(OpenError::Shards { asked, found }),
         _ => Ok(Migrated {
             from,
-            to: known(),
+            to,
             shards: found,
         }),
     }
 }
 
-/// Refuses a database whose schema is not this program's: one that it doesn't know yet,
-/// or one that it would not find its tables in.
-pub(super) async fn check_schema(connection: &mut PgConnection) -> Result<(), StoreError> {
-    let found = found(&mut *connection).await?;
-    if found != known() {
-        return Err(unknown(found));
+/// Returns the schema's version. Refuses an older schema, and a newer one unless it is declared
+/// compatible with this program.
+pub(super) async fn check_schema(connection: &mut PgConnection) -> Result<i64, StoreError> {
+    let (found, known) = (found(&mut *connection).await?, known());
+    let is_compatible = sqlx::query_scalar::<_, bool>(schema::IS_COMPATIBLE).bind(known);
+    if found < known
+        || (found > known
+            && !is_compatible
+                .fetch_one(&mut *connection)
+                .await
+                .map_err(failed)?)
+    {
+        return Err(StoreError::UnknownSchema { found, known });
     }
     let applied: Vec<(i64, bool, Vec<u8>)> =
         sqlx::query_as("SELECT version, success, checksum FROM _sqlx_migrations ORDER BY version")
@@ -99,11 +104,11 @@ pub(super) async fn check_schema(connection: &mut PgConnection) -> Result<(), St
             return Err(migrating(MigrateError::Dirty(version)));
         }
         let ours = MIGRATIONS.iter().find(|ours| ours.version == version);
-        if ours.is_none_or(|ours| *ours.checksum != *checksum) {
+        if version <= known && ours.is_none_or(|ours| *ours.checksum != *checksum) {
             return Err(migrating(MigrateError::VersionMismatch(version)));
         }
     }
-    Ok(())
+    Ok(found)
 }
 
 /// Into how many shards the database is divided.
@@ -117,8 +122,7 @@ pub(super) async fn read_shards(connection: &mut PgConnection) -> Result<u32, St
 
 /// The last migration of this program.
 fn known() -> i64 {
-    let versions = MIGRATIONS.iter().map(|migration| migration.version);
-    versions.max().unwrap_or(0)
+    schema::latest(&MIGRATIONS)
 }
 
 /// The last migration the database has been through.
@@ -136,25 +140,6 @@ async fn found(connection: &mut PgConnection) -> Result<i64, StoreError> {
         .map_err(failed)
 }
 
-fn unknown(found: i64) -> StoreError {
-    StoreError::UnknownSchema {
-        found,
-        known: known(),
-    }
-}
-
 fn migrating(error: MigrateError) -> StoreError {
-    match error {
-        MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => failed(error),
-        MigrateError::VersionMismatch(version) => StoreError::Corrupt(format!(
-            "migration {version} was applied by an incompatible build (use that build, or restore into an empty database)"
-        )),
-        MigrateError::Dirty(version) => {
-            StoreError::Corrupt(format!("migration {version} was applied in part"))
-        }
-        MigrateError::VersionMissing(_) => {
-            corrupt("the migrations applied are not those of this program")
-        }
-        other => unavailable(&format!("the migrations could not be run: {other}")),
-    }
+    schema::error(error, failed)
 }

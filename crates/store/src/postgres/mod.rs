@@ -8,6 +8,7 @@ mod attaching;
 mod audit;
 mod behind;
 mod clock;
+mod cluster;
 mod collection_name;
 mod commit;
 mod compacting;
@@ -22,6 +23,7 @@ mod lease;
 mod listing;
 mod migrate;
 mod narrowing;
+mod notifications;
 mod open;
 mod options;
 mod passes;
@@ -53,16 +55,17 @@ use minca_sync::shallow::Depth;
 use tokio::time::timeout;
 
 use crate::failure::unavailable;
+use crate::lease::fenced_unless;
 use crate::{
-    Backlog, BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, Holder, KeptFile,
-    Lease, LostSpace, NewSpace, Replacement, SegmentKey, SegmentRow, Shard, SpaceBatch, Store,
-    StoreError, StoreWriter, TakeLease, Tally, UnlistedSpace,
+    Backlog, BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, KeptFile, Lease,
+    LostSpace, NewSpace, Replacement, SegmentKey, SegmentRow, Shard, SpaceBatch, Store, StoreError,
+    StoreWriter, Tally, UnlistedSpace,
 };
 
 pub use connect::has_password;
 pub use migrate::{DEFAULT_SHARDS, Migrated, migrate};
 pub use open::OpenError;
-pub use options::PostgresOptions;
+pub use options::{PostgresOptions, RESERVED_CONNECTIONS};
 pub use reader::PostgresReader;
 
 use pool::Pool;
@@ -70,6 +73,7 @@ use pool::Pool;
 /// Where entries live: a Postgres database, which several processes may have open.
 pub struct PostgresStore {
     pool: Pool,
+    notifications: notifications::Notifications,
     /// No step takes longer.
     longest_step: Duration,
     /// Into how many shards the database is divided, for good.
@@ -107,22 +111,13 @@ impl Store for PostgresStore {
         shard_of(space, self.shards)
     }
 
-    async fn take_lease(
-        &self,
-        shard: Shard,
-        holder: Holder,
-        lasts: Duration,
-    ) -> Result<TakeLease, StoreError> {
-        self.within(lease::take(&self.pool, shard, holder, lasts))
-            .await
-    }
-
     async fn renew_lease(&self, lease: &Lease, lasts: Duration) -> Result<(), StoreError> {
-        self.within(lease::renew(&self.pool, lease, lasts)).await
+        let renewal = cluster::renew(&self.pool, lease, lasts);
+        fenced_unless(self.within(renewal).await?)
     }
 
     async fn release_lease(&self, lease: &Lease) -> Result<(), StoreError> {
-        self.within(lease::release(&self.pool, lease)).await
+        fenced_unless(self.within(cluster::release(&self.pool, &[*lease])).await?)
     }
 
     async fn carry(&self, lease: &Lease, space: &NewSpace) -> Result<CarriedSpace, StoreError> {
@@ -591,6 +586,7 @@ impl Store for PostgresStore {
     }
 
     async fn close(&self) {
+        self.notifications.close();
         self.pool.close().await;
     }
 }

@@ -7,6 +7,7 @@ use tokio::time::timeout;
 
 use super::error::{NO_ANSWER, connect_failed, failed};
 use super::migrate::{check_schema, read_shards};
+use super::notifications::Notifications;
 use super::pool::Pool;
 use super::{PostgresOptions, PostgresStore};
 use crate::StoreError;
@@ -76,7 +77,7 @@ impl PostgresStore {
     ///
     /// # Errors
     /// [`OpenError`]; [`StoreError::UnknownSchema`] within it where the schema is older
-    /// or newer than this program's.
+    /// than this program's, or newer and incompatible.
     pub async fn open(options: &PostgresOptions) -> Result<PostgresStore, OpenError> {
         let mut first = options.connector.connect(options.session()).await?;
         let looking = async {
@@ -90,6 +91,7 @@ impl PostgresStore {
         let shards = looked.map_err(|_| OpenError::NotReady(NO_ANSWER.to_owned()))??;
         Ok(PostgresStore {
             pool: Pool::new(options),
+            notifications: Notifications::new(options),
             longest_step: options.longest_step(),
             shards,
         })

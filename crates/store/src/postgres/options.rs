@@ -7,6 +7,10 @@ use std::time::Duration;
 use super::OpenError;
 use super::connect::{Connector, Session, Source};
 
+/// Connections that client traffic cannot use: one each for heartbeats, other coordination, and
+/// notifications.
+pub const RESERVED_CONNECTIONS: u32 = 3;
+
 /// A statement of ours that takes this long waits for something that isn't there.
 const LONGEST_STATEMENT: Duration = Duration::from_secs(30);
 /// A step of the store is a few statements. One that takes longer than this waits for a
@@ -32,8 +36,9 @@ pub struct PostgresOptions {
 
 impl PostgresOptions {
     /// `url` is a libpq connection string; omitted parameters come from libpq's environment
-    /// variables and default files. At most `connections` are open at a time. Transaction and lock
-    /// timeouts are fractions of `lease`, the duration of a lease.
+    /// variables and default files. At most `connections` are open at a time, including the
+    /// [`RESERVED_CONNECTIONS`]; a value below 4 counts as 4. Transaction and lock timeouts are
+    /// fractions of `lease`, the duration of a lease.
     ///
     /// # Errors
     /// [`OpenError::Url`], [`OpenError::Parameter`].
@@ -52,7 +57,7 @@ impl PostgresOptions {
     fn from_source(source: Source, connections: u32, lease: Duration) -> Result<Self, OpenError> {
         Ok(PostgresOptions {
             connector: Connector::new(source)?,
-            connections: connections.max(1),
+            connections: connections.max(RESERVED_CONNECTIONS + 1),
             lease,
         })
     }
@@ -76,6 +81,10 @@ impl PostgresOptions {
         let fixed = [
             // sqlx would log notices verbatim.
             ("client_min_messages", "error"),
+            // Frees the slots and locks of a vanished machine after a minute instead of hours.
+            ("tcp_keepalives_idle", "30"),
+            ("tcp_keepalives_interval", "10"),
+            ("tcp_keepalives_count", "3"),
             ("jit", "off"),
             // Every statement looks rows up by key. Going by estimates, the planner would scan a
             // table of 100,000 rows for 1,000 keys, and commits would slow down as it grows.

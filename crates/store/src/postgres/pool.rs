@@ -1,15 +1,13 @@
-//! The connections that a store has open: made when they are needed, and used again only
-//! once whoever had one is done with it.
+//! The connection pool. A connection is reused only after its user has explicitly returned it.
 //!
-//! The driver has a pool of its own, which will do as long as Postgres answers. Where it
-//! doesn't any more, that one waits for it without end whenever a connection comes back;
-//! and where Postgres says why it lets nobody in, that one says only that time ran out.
+//! sqlx's pool waits without a timeout when a connection is returned to it, and reports a refused
+//! login as a timeout.
 
 use std::ops::{Deref, DerefMut};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use backon::{ExponentialBuilder, Retryable};
+use parking_lot::Mutex;
 use sqlx::{Connection, PgConnection};
 use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
@@ -18,24 +16,20 @@ use super::connect::{Connector, Session};
 use super::error::READ_ONLY;
 use super::open::check_settings;
 use super::recovery::check_counters;
-use super::{OpenError, PostgresOptions};
+use super::{OpenError, PostgresOptions, RESERVED_CONNECTIONS};
 use crate::failure::unavailable;
 use crate::{RollbackDetector, StoreError};
 
 /// How long a caller waits for a connection to come free.
 const WAIT_FOR_CONNECTION: Duration = Duration::from_secs(5);
-/// A connection that nobody used for this long is tried before it is used,
-const MAY_BE_STALE: Duration = Duration::from_secs(1);
-/// and given up if it doesn't answer within this.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
-/// One that nobody used for this long is closed when another is done with,
-const LONGEST_IDLE: Duration = Duration::from_secs(600);
-/// and one that is this old when it is done with itself.
-const LONGEST_LIFE: Duration = Duration::from_secs(1_800);
-/// Before a server that lets nobody in is asked again; then twice as long each time.
+/// A connection that has been idle this long is pinged before use.
+const PING_AFTER: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
+/// Both limits are enforced whenever a connection is returned.
+const MAX_IDLE: Duration = Duration::from_secs(600);
+const MAX_LIFETIME: Duration = Duration::from_secs(1_800);
+/// The initial backoff after a failure to connect.
 const FIRST_RETRY: Duration = Duration::from_millis(10);
-/// One connection in this many is reserved.
-const RESERVED_SHARE: u32 = 8;
 const EXHAUSTED: &str =
     "all connections to Postgres are busy; check the server's load, then raise `store.connections`";
 
@@ -46,13 +40,15 @@ pub(super) struct Pool {
     /// How long the first failure to connect is retried.
     retry_for: Duration,
     /// Set while connecting fails: the cause, and the earliest time for another attempt.
-    last_failure: parking_lot::Mutex<Option<(String, Instant)>>,
-    /// A permit for each connection that may be in use.
-    places: Semaphore,
-    /// Further permits for lease renewal only, so that jobs and peers cannot starve it.
-    reserved: Semaphore,
-    connections: u32,
-    /// Those that nobody uses, the last used last.
+    last_failure: Mutex<Option<(String, Instant)>>,
+    /// One permit per unreserved connection.
+    general: Semaphore,
+    general_size: u32,
+    /// Reserved for the registry, snapshots, and lease acquisition and release.
+    coordination: Semaphore,
+    /// Reserved separately, because clients can trigger snapshots.
+    heartbeat: Semaphore,
+    /// The most recently used connection is last.
     idle: Mutex<Vec<Idle>>,
     detector: RollbackDetector,
 }
@@ -66,7 +62,7 @@ struct Idle {
 impl Pool {
     /// No connection yet.
     pub(super) fn new(options: &PostgresOptions) -> Pool {
-        let reserved = options.connections / RESERVED_SHARE;
+        let general_size = options.connections - RESERVED_CONNECTIONS;
         Pool {
             connector: options.connector.clone(),
             // The pooler was checked when the store was opened.
@@ -74,12 +70,13 @@ impl Pool {
                 check_pooler: false,
                 ..options.session()
             },
-            // A lease is asked for for a third of its time: why it wasn't given is known by then.
-            retry_for: (options.lease / 5).clamp(ANSWERS_WITHIN, WAIT_FOR_CONNECTION),
-            last_failure: parking_lot::Mutex::default(),
-            places: Semaphore::new((options.connections - reserved) as usize),
-            reserved: Semaphore::new(reserved as usize),
-            connections: options.connections,
+            // Shorter than the renewal timeout, so that a failed renewal reports the cause.
+            retry_for: (options.lease / 5).clamp(PING_TIMEOUT, WAIT_FOR_CONNECTION),
+            last_failure: Mutex::default(),
+            general: Semaphore::new(general_size as usize),
+            general_size,
+            coordination: Semaphore::new(1),
+            heartbeat: Semaphore::new(1),
             idle: Mutex::new(Vec::new()),
             detector: RollbackDetector::default(),
         }
@@ -91,16 +88,28 @@ impl Pool {
 
     /// A connection that answers, or answered a moment ago.
     pub(super) async fn get(&self) -> Result<PoolConnection<'_>, StoreError> {
-        self.checkout(self.places.acquire()).await
+        self.checkout(self.general.acquire()).await
     }
 
-    /// Like [`Pool::get`], but may use a reserved connection.
-    pub(super) async fn get_for_lease(&self) -> Result<PoolConnection<'_>, StoreError> {
+    /// Like [`Pool::get`], but may use the connection reserved for coordination.
+    pub(super) async fn get_for_coordination(&self) -> Result<PoolConnection<'_>, StoreError> {
+        self.get_reserved(&self.coordination).await
+    }
+
+    /// Like [`Pool::get`], but may use the connection reserved for heartbeats.
+    pub(super) async fn get_for_heartbeat(&self) -> Result<PoolConnection<'_>, StoreError> {
+        self.get_reserved(&self.heartbeat).await
+    }
+
+    async fn get_reserved<'a>(
+        &'a self,
+        reserved: &'a Semaphore,
+    ) -> Result<PoolConnection<'a>, StoreError> {
         let either = async {
             tokio::select! {
                 biased;
-                permit = self.places.acquire() => permit,
-                permit = self.reserved.acquire() => permit,
+                permit = reserved.acquire() => permit,
+                permit = self.general.acquire() => permit,
             }
         };
         self.checkout(either).await
@@ -110,9 +119,9 @@ impl Pool {
         &'a self,
         permit: impl Future<Output = Result<SemaphorePermit<'a>, AcquireError>>,
     ) -> Result<PoolConnection<'a>, StoreError> {
-        let place = timeout(WAIT_FOR_CONNECTION, permit).await;
-        let place = place.map_err(|_| unavailable(EXHAUSTED))?;
-        let place = place.map_err(|_| unavailable("the store is closed"))?;
+        let permit = timeout(WAIT_FOR_CONNECTION, permit).await;
+        let permit = permit.map_err(|_| unavailable(EXHAUSTED))?;
+        let permit = permit.map_err(|_| unavailable("the store is closed"))?;
         self.detector.ensure(true)?;
         let (connection, made) = match self.idle_one().await {
             Some(idle) => idle,
@@ -127,17 +136,17 @@ impl Pool {
             connection,
             made,
             pool: self,
-            _place: place,
+            _permit: permit,
         })
     }
 
     async fn idle_one(&self) -> Option<(PgConnection, Instant)> {
-        let mut last = self.idle().pop()?;
-        if last.since.elapsed() >= MAY_BE_STALE {
-            let answer = timeout(ANSWERS_WITHIN, last.connection.ping()).await;
+        let mut last = self.idle.lock().pop()?;
+        if last.since.elapsed() >= PING_AFTER {
+            let answer = timeout(PING_TIMEOUT, last.connection.ping()).await;
             if !matches!(answer, Ok(Ok(()))) {
-                // What became of it became of those that were idle for longer.
-                self.idle().clear();
+                // Connections that have been idle for longer are probably dead too.
+                self.idle.lock().clear();
                 return None;
             }
         }
@@ -164,9 +173,9 @@ impl Pool {
             .await
             .map_err(|error| error.to_string());
         // After a slow failure, fail fast for a moment: a series of operations then waits once.
-        let is_slow = started.elapsed() > retry_for + ANSWERS_WITHIN;
+        let is_slow = started.elapsed() > retry_for + PING_TIMEOUT;
         let retry_at = if is_slow {
-            Instant::now() + ANSWERS_WITHIN
+            Instant::now() + PING_TIMEOUT
         } else {
             started
         };
@@ -183,47 +192,43 @@ impl Pool {
     /// Closes the idle connections if `error` shows that their server has become read-only.
     pub(super) fn evict_if_demoted(&self, error: &StoreError) {
         if matches!(error, StoreError::Unavailable(cause) if cause.starts_with(READ_ONLY)) {
-            self.idle().clear();
+            self.idle.lock().clear();
         }
     }
 
-    /// Waits until every connection is done with, and closes them. None is given afterwards.
+    /// Waits for all connections to be returned and closes them. Later checkouts fail.
     pub(super) async fn close(&self) {
-        let reserved = self.connections / RESERVED_SHARE;
-        // It is closed already where that fails.
-        let Ok(_all) = self.places.acquire_many(self.connections - reserved).await else {
-            return;
-        };
-        self.places.close();
-        let _reserved = self.reserved.acquire_many(reserved).await;
-        let idle = std::mem::take(&mut *self.idle());
-        for one in idle {
-            let _ = timeout(ANSWERS_WITHIN, one.connection.close()).await;
+        for (permits, size) in [
+            (&self.general, self.general_size),
+            (&self.coordination, 1),
+            (&self.heartbeat, 1),
+        ] {
+            let _all = permits.acquire_many(size).await;
+            permits.close();
         }
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<Idle>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        let idle = std::mem::take(&mut *self.idle.lock());
+        for one in idle {
+            let _ = timeout(PING_TIMEOUT, one.connection.close()).await;
+        }
     }
 }
 
-/// A connection in use. Where it is dropped before it is [done](PoolConnection::done) with,
-/// on an error or because nobody waits for it any more, it is closed, and what was begun on
-/// it and not committed is taken back.
+/// A connection in use. Dropping it without [`PoolConnection::done`], after an error or a
+/// cancellation, closes it, which rolls back any open transaction.
 pub(super) struct PoolConnection<'pool> {
     connection: PgConnection,
     made: Instant,
     pool: &'pool Pool,
-    _place: SemaphorePermit<'pool>,
+    _permit: SemaphorePermit<'pool>,
 }
 
 impl PoolConnection<'_> {
-    /// Lets others use it: everything asked on it was answered, and it is in no transaction.
+    /// Returns the connection to the pool. It must have no pending query or open transaction.
     pub(super) fn done(self) {
         let now = Instant::now();
-        let mut idle = self.pool.idle();
-        idle.retain(|one| now - one.since < LONGEST_IDLE);
-        if now - self.made < LONGEST_LIFE {
+        let mut idle = self.pool.idle.lock();
+        idle.retain(|one| now - one.since < MAX_IDLE);
+        if now - self.made < MAX_LIFETIME {
             idle.push(Idle {
                 connection: self.connection,
                 made: self.made,
@@ -244,22 +249,5 @@ impl Deref for PoolConnection<'_> {
 impl DerefMut for PoolConnection<'_> {
     fn deref_mut(&mut self) -> &mut PgConnection {
         &mut self.connection
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use testkit::postgres_server::Server;
-
-    #[tokio::test]
-    async fn lease_renewal_gets_a_connection_from_a_saturated_pool() {
-        let server = Server::start();
-        let options = PostgresOptions::new(&server.url(), 8, Duration::from_secs(60)).unwrap();
-        crate::postgres::migrate(&options, Some(1)).await.unwrap();
-        let pool = Pool::new(&options);
-        let _busy = pool.places.try_acquire_many(7).unwrap();
-        assert_eq!(pool.places.available_permits(), 0);
-        pool.get_for_lease().await.unwrap().done();
     }
 }

@@ -6,7 +6,7 @@ use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 
 use super::error::failed;
 use super::pool::{Pool, PoolConnection};
-use crate::{RollbackDetector, Shard, StoreError};
+use crate::{RollbackDetector, Shard, StoreError, Topic};
 
 /// An open transaction. Where it is dropped before it ended, its connection is closed, which
 /// takes it back.
@@ -44,10 +44,10 @@ impl Transaction<'_> {
     }
 
     /// Increments the shard's write count and commits. Both take one round trip, so a stalled
-    /// client cannot keep the lease's row locked.
+    /// client cannot keep the counter's row locked.
     pub(super) async fn commit_counted(mut self, shard: Shard) -> Result<(), StoreError> {
         let sql = format!(
-            "UPDATE leases SET writes = writes + 1 WHERE shard = {} RETURNING writes; COMMIT",
+            "UPDATE shard_writes SET writes = writes + 1 WHERE shard = {} RETURNING writes; COMMIT",
             shard.0
         );
         let rows = self.connection.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql)));
@@ -59,7 +59,12 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Takes it back.
+    /// Notifies `topic` if the transaction commits.
+    pub(super) async fn notify(&mut self, topic: Topic) -> Result<(), StoreError> {
+        super::notifications::notify(self, topic).await
+    }
+
+    /// Rolls back.
     pub(super) async fn roll_back(self) -> Result<(), StoreError> {
         self.end("ROLLBACK").await
     }

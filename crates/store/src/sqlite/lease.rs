@@ -1,15 +1,12 @@
-//! Leases with terms, and the fence that every write passes.
-
-use std::time::Duration;
+//! The lease fence that every write passes.
 
 use minca_record::content_id::ContentId;
 use sqlx::pool::PoolConnection;
 use sqlx::{Sqlite, SqlitePool, Transaction};
 
 use super::error::failed;
-use super::recovery::commit_counted;
-use crate::codec::{count, to_integer, to_milliseconds};
-use crate::{Holder, Lease, RollbackDetector, Shard, StoreError, TakeLease};
+use crate::codec::to_integer;
+use crate::{Lease, StoreError};
 
 /// Starts a transaction that writes. It takes SQLite's write lock at once: a
 /// transaction that took it later would be refused if another wrote in between.
@@ -79,91 +76,4 @@ pub(super) async fn begin_removing(
     let _turn = writer.acquire().await.map_err(failed)?;
     let (transaction, number) = begin_for_space(remover, lease, space).await?;
     Ok((Removing { transaction, _turn }, number))
-}
-
-pub(super) async fn take(
-    writer: &SqlitePool,
-    detector: &RollbackDetector,
-    shard: Shard,
-    holder: Holder,
-    lasts: Duration,
-) -> Result<TakeLease, StoreError> {
-    let mut transaction = begin(writer).await?;
-    let found: Option<(Option<Vec<u8>>, i64, i64)> = sqlx::query_as(
-        "SELECT holder, term, runs_out - CAST(unixepoch('subsec') * 1000 AS INTEGER)
-         FROM leases WHERE shard = ?1",
-    )
-    .bind(shard.0)
-    .fetch_optional(&mut *transaction)
-    .await
-    .map_err(failed)?;
-    let term = match found {
-        None => 1,
-        Some((Some(other), _, left)) if left > 0 && other != holder.0 => {
-            let runs_out_in = Duration::from_millis(count(left)?);
-            return Ok(TakeLease::HeldByOther { runs_out_in });
-        }
-        Some((Some(_), term, left)) if left > 0 => term,
-        Some((_, term, _)) => term + 1,
-    };
-    sqlx::query(
-        "INSERT INTO leases (shard, holder, term, runs_out)
-         VALUES (?1, ?2, ?3, CAST(unixepoch('subsec') * 1000 AS INTEGER) + ?4)
-         ON CONFLICT (shard) DO UPDATE
-         SET holder = excluded.holder, term = excluded.term, runs_out = excluded.runs_out",
-    )
-    .bind(shard.0)
-    .bind(holder.0.as_slice())
-    .bind(term)
-    .bind(to_milliseconds(lasts))
-    .execute(&mut *transaction)
-    .await
-    .map_err(failed)?;
-    commit_counted(transaction, detector, shard).await?;
-    Ok(TakeLease::Taken(Lease {
-        shard,
-        holder,
-        term: count(term)?,
-    }))
-}
-
-pub(super) async fn renew(
-    writer: &SqlitePool,
-    lease: &Lease,
-    lasts: Duration,
-) -> Result<(), StoreError> {
-    let renewed = sqlx::query(
-        "UPDATE leases SET runs_out = CAST(unixepoch('subsec') * 1000 AS INTEGER) + ?4
-         WHERE shard = ?1 AND holder = ?2 AND term = ?3",
-    )
-    .bind(lease.shard.0)
-    .bind(lease.holder.0.as_slice())
-    .bind(to_integer(lease.term))
-    .bind(to_milliseconds(lasts))
-    .execute(writer)
-    .await
-    .map_err(failed)?;
-    fenced_unless(renewed.rows_affected() == 1)
-}
-
-pub(super) async fn release(writer: &SqlitePool, lease: &Lease) -> Result<(), StoreError> {
-    let released = sqlx::query(
-        "UPDATE leases SET holder = NULL, runs_out = 0
-         WHERE shard = ?1 AND holder = ?2 AND term = ?3",
-    )
-    .bind(lease.shard.0)
-    .bind(lease.holder.0.as_slice())
-    .bind(to_integer(lease.term))
-    .execute(writer)
-    .await
-    .map_err(failed)?;
-    fenced_unless(released.rows_affected() == 1)
-}
-
-fn fenced_unless(current: bool) -> Result<(), StoreError> {
-    if current {
-        Ok(())
-    } else {
-        Err(StoreError::Fenced)
-    }
 }

@@ -10,6 +10,7 @@ mod attaching;
 mod audit;
 mod behind;
 mod clock;
+mod cluster;
 mod commit;
 mod compacting;
 mod deleting;
@@ -52,10 +53,12 @@ use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
 use sqlx::SqlitePool;
 
+use crate::cluster::notifications::Notifier;
+use crate::lease::fenced_unless;
 use crate::{
-    Backlog, BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, Holder, KeptFile,
-    Lease, LostSpace, NewSpace, Replacement, RollbackDetector, SegmentKey, SegmentRow, Shard,
-    SpaceBatch, Store, StoreError, StoreWriter, TakeLease, Tally, UnlistedSpace,
+    Backlog, BatchError, Behind, CarriedSpace, Door, DroppedFile, FileUpload, KeptFile, Lease,
+    LostSpace, NewSpace, Replacement, RollbackDetector, SegmentKey, SegmentRow, Shard, SpaceBatch,
+    Store, StoreError, StoreWriter, Tally, UnlistedSpace,
 };
 
 pub use open::{DATABASE_FILE, LOCK_FILE, OpenError, is_folder_locked, lock_folder};
@@ -75,6 +78,7 @@ pub struct SqliteStore {
     /// reads beside that one.
     lock: Option<File>,
     detector: RollbackDetector,
+    notifier: Notifier,
 }
 
 #[async_trait]
@@ -87,21 +91,12 @@ impl Store for SqliteStore {
         SHARD
     }
 
-    async fn take_lease(
-        &self,
-        shard: Shard,
-        holder: Holder,
-        lasts: Duration,
-    ) -> Result<TakeLease, StoreError> {
-        lease::take(&self.writer, &self.detector, shard, holder, lasts).await
-    }
-
     async fn renew_lease(&self, lease: &Lease, lasts: Duration) -> Result<(), StoreError> {
-        lease::renew(&self.writer, lease, lasts).await
+        fenced_unless(cluster::renew(&self.writer, lease, lasts).await?)
     }
 
     async fn release_lease(&self, lease: &Lease) -> Result<(), StoreError> {
-        lease::release(&self.writer, lease).await
+        fenced_unless(cluster::release(self, lease).await?)
     }
 
     async fn carry(&self, lease: &Lease, space: &NewSpace) -> Result<CarriedSpace, StoreError> {

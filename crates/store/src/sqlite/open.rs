@@ -7,14 +7,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use minca_sync::run::RUN_ITEMS;
-use sqlx::migrate::{MigrateError, Migrator};
+use sqlx::migrate::Migrator;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
 use sqlx::{ConnectOptions, Connection, SqliteConnection, SqlitePool};
 
 use super::SqliteStore;
 use super::error::failed;
-use crate::failure::corrupt;
-use crate::{StoreError, make_folder};
+use crate::{StoreError, make_folder, schema};
 
 static MIGRATIONS: Migrator = sqlx::migrate!("../../migrations/sqlite");
 
@@ -107,8 +106,9 @@ impl SqliteStore {
         let writing = writing.row_buffer_size(ROWS_OF_WRITER);
         let writer = pool(1, true).connect_with(writing);
         let writer = writer.await.map_err(failed)?;
-        refuse_newer_schema(&writer).await?;
-        MIGRATIONS.run(&writer).await.map_err(migrating)?;
+        check_schema(&writer).await?;
+        let migrated = schema::tolerant(&MIGRATIONS).run(&writer).await;
+        migrated.map_err(|error| schema::error(error, failed))?;
         end_leases(&writer).await.map_err(failed)?;
         let remover = pool(1, false).connect_lazy_with(options.clone().foreign_keys(false));
         let reading = options.pragma("query_only", "1");
@@ -119,15 +119,15 @@ impl SqliteStore {
             readers: readers.await.map_err(failed)?,
             lock: Some(lock),
             detector: Default::default(),
+            notifier: Default::default(),
         })
     }
 }
 
-/// Ends the leases of whoever had the folder before: with the folder's lock here,
-/// that process is gone, and nobody need wait for its leases to run out. Their
-/// terms stay, so that the next one is higher.
+/// Removes the previous process's registration and leases: the folder lock proves that it has
+/// exited. The terms stay, so that the next ones are higher.
 async fn end_leases(writer: &SqlitePool) -> Result<(), sqlx::Error> {
-    sqlx::query("UPDATE leases SET holder = NULL, runs_out = 0")
+    sqlx::query("UPDATE leases SET holder = NULL, runs_out = 0; DELETE FROM workers")
         .execute(writer)
         .await?;
     Ok(())
@@ -235,8 +235,8 @@ where
     Ok(value.map_err(failed)?)
 }
 
-/// Refuses a database that a program with more migrations has been at.
-pub(super) async fn refuse_newer_schema(pool: &SqlitePool) -> Result<(), StoreError> {
+/// Refuses a newer schema unless it is declared compatible with this program.
+pub(super) async fn check_schema(pool: &SqlitePool) -> Result<(), StoreError> {
     let migrated: i64 = sqlx::query_scalar(
         "SELECT count(*) FROM sqlite_schema WHERE type = 'table' AND name = '_sqlx_migrations'",
     )
@@ -250,28 +250,12 @@ pub(super) async fn refuse_newer_schema(pool: &SqlitePool) -> Result<(), StoreEr
         .fetch_one(pool)
         .await
         .map_err(failed)?;
-    let known = MIGRATIONS
-        .iter()
-        .map(|migration| migration.version)
-        .max()
-        .unwrap_or(0);
-    if found > known {
+    let known = schema::latest(&MIGRATIONS);
+    let is_compatible = sqlx::query_scalar::<_, bool>(schema::IS_COMPATIBLE).bind(known);
+    if found > known && !is_compatible.fetch_one(pool).await.map_err(failed)? {
         return Err(StoreError::UnknownSchema { found, known });
     }
     Ok(())
-}
-
-fn migrating(error: MigrateError) -> StoreError {
-    match error {
-        MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => failed(error),
-        MigrateError::VersionMismatch(version) => StoreError::Corrupt(format!(
-            "migration {version} was applied by an incompatible build (use that build, or restore into an empty database)"
-        )),
-        MigrateError::Dirty(version) => {
-            StoreError::Corrupt(format!("migration {version} was applied in part"))
-        }
-        _ => corrupt("the migrations applied are not those of this program"),
-    }
 }
 
 #[cfg(test)]

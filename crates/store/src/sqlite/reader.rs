@@ -13,7 +13,7 @@ use sqlx::sqlite::SqliteConnectOptions;
 
 use super::SqliteStore;
 use super::error::failed;
-use super::open::{BUSY_TIMEOUT, DATABASE_FILE, OpenError, ROWS_READ_AHEAD, refuse_newer_schema};
+use super::open::{BUSY_TIMEOUT, DATABASE_FILE, OpenError, ROWS_READ_AHEAD, check_schema};
 use super::read::stored_version;
 use super::spaces::carried_space;
 use crate::{HeldSpace, SpaceReader, StoreError};
@@ -59,13 +59,14 @@ impl SqliteReader {
             .connect_with(options)
             .await
             .map_err(failed)?;
-        refuse_newer_schema(&pool).await?;
+        check_schema(&pool).await?;
         let store = SqliteStore {
             writer: pool.clone(),
             remover: pool.clone(),
             readers: pool,
             lock: None,
             detector: Default::default(),
+            notifier: Default::default(),
         };
         Ok(SqliteReader { store })
     }

@@ -27,7 +27,8 @@ pub(super) async fn commit_counted(
     detector: &RollbackDetector,
     shard: Shard,
 ) -> Result<(), StoreError> {
-    let statement = "UPDATE leases SET writes = writes + 1 WHERE shard = ?1 RETURNING writes";
+    let statement = "INSERT INTO shard_writes (shard, writes) VALUES (?1, 1)
+        ON CONFLICT (shard) DO UPDATE SET writes = writes + 1 RETURNING writes";
     let query = sqlx::query_scalar(statement).bind(shard.0);
     let writes: i64 = query.fetch_one(&mut *transaction).await.map_err(failed)?;
     detector.ensure(writes > detector.writes(shard))?;

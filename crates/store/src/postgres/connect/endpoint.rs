@@ -5,10 +5,11 @@ use std::path::Path;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustls::pki_types::ServerName;
+use sqlx::ConnectOptions;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
-use sqlx::{ConnectOptions, PgConnection};
 use tokio_rustls::TlsConnector;
 
+use super::client::Client;
 use super::conninfo::{ConnInfo, invalid};
 use super::files::{find_password, locate, read_secret};
 use super::{combine, relay, tls};
@@ -105,20 +106,20 @@ impl Endpoint {
     }
 
     /// Logs in at an address returned by [`Endpoint::resolve`].
-    pub(super) async fn login(
+    pub(super) async fn login<C: Client>(
         &self,
         address: Option<SocketAddr>,
-    ) -> Result<PgConnection, OpenError> {
+    ) -> Result<C, OpenError> {
         let Some(address) = address else {
             let driver = self.driver.clone().socket(&self.address);
-            return driver.connect().await.map_err(connect_failed);
+            return C::login(&driver).await.map_err(connect_failed);
         };
         let mut failures = Vec::new();
         for transport in &self.transports {
             let (label, result) = match transport {
                 None => (
                     "without TLS",
-                    self.driver.clone().hostaddr(address.ip()).connect().await,
+                    C::login(&self.driver.clone().hostaddr(address.ip())).await,
                 ),
                 Some(connector) => match tls::connect(connector, address, self.tls_name.clone())
                     .await

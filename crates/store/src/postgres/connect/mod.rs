@@ -1,6 +1,7 @@
 //! Connects to Postgres as libpq would. Nothing is cached: each connection rereads the URL file,
 //! the password file and the certificates, so rotated secrets take effect without a restart.
 
+mod client;
 mod conninfo;
 mod endpoint;
 mod files;
@@ -18,6 +19,7 @@ use tokio::time::timeout;
 
 use super::OpenError;
 use super::error::{READ_ONLY, TRANSACTION_POOLING, connect_failed};
+use client::Client;
 pub use conninfo::has_password;
 use conninfo::{ConnInfo, invalid, variable};
 use endpoint::Endpoint;
@@ -85,6 +87,11 @@ impl Connector {
 
     /// Tries each address of each host once. Like libpq, stops at one that rejects the login.
     pub(super) async fn connect(&self, session: Session) -> Result<PgConnection, OpenError> {
+        self.connect_as(session).await
+    }
+
+    /// Like [`Connector::connect`], for any kind of connection.
+    pub(super) async fn connect_as<C: Client>(&self, session: Session) -> Result<C, OpenError> {
         let source = self.source.clone();
         let plan = tokio::task::spawn_blocking(move || Plan::load(&source, session)).await;
         let plan = plan.map_err(|error| connect_failed(sqlx::Error::Io(error.into())))??;
@@ -174,16 +181,17 @@ impl Plan {
         })
     }
 
-    async fn open(
+    async fn open<C: Client>(
         &self,
         endpoint: &Endpoint,
         address: Option<SocketAddr>,
-    ) -> Result<PgConnection, OpenError> {
-        let mut connection = endpoint.login(address).await?;
+    ) -> Result<C, OpenError> {
+        let mut client: C = endpoint.login(address).await?;
+        let connection = client.as_connection().await.map_err(connect_failed)?;
         // First, so that our settings never reach a backend that other clients share.
         if self.session.check_pooler {
-            let mut other = endpoint.login(address).await?;
-            let is_shared = shares_backends(&mut connection, &mut other).await?;
+            let mut other: PgConnection = endpoint.login(address).await?;
+            let is_shared = shares_backends(connection, &mut other).await?;
             other.close().await.map_err(connect_failed)?;
             if is_shared {
                 return Err(OpenError::Rejected(TRANSACTION_POOLING.to_owned()));
@@ -195,10 +203,10 @@ impl Plan {
             sql += &format!("SET {name} = E'{value}'; ");
         }
         sql += "SHOW transaction_read_only";
-        if query_text(&mut connection, &sql).await? == "on" && self.session.writable {
+        if query_text(connection, &sql).await? == "on" && self.session.writable {
             return Err(OpenError::NotReady(READ_ONLY.to_owned()));
         }
-        Ok(connection)
+        Ok(client)
     }
 }
 

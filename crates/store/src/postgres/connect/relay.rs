@@ -7,15 +7,16 @@ use std::io;
 use std::path::PathBuf;
 
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions, PgConnection};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 use tokio_rustls::client::TlsStream;
 
+use super::client::Client;
+
 /// Logs in over `server`. The relay ends when either side closes.
-pub(super) async fn connect(
+pub(super) async fn connect<C: Client>(
     options: &PgConnectOptions,
     server: TlsStream<TcpStream>,
-) -> Result<PgConnection, sqlx::Error> {
+) -> Result<C, sqlx::Error> {
     // Linux has abstract sockets, which need no writable file system.
     let temporary = (!cfg!(target_os = "linux"))
         .then(tempfile::tempdir)
@@ -30,7 +31,7 @@ pub(super) async fn connect(
     let listener = UnixListener::bind(directory.join(format!(".s.PGSQL.{}", options.get_port())))?;
     let options = options.clone().socket(directory);
     let mut relay = Box::pin(async move { forward(accept(listener).await?, server).await });
-    let mut login = Box::pin(options.connect());
+    let mut login = C::login(&options);
     tokio::select! {
         connection = &mut login => {
             let connection = connection?;

@@ -1,0 +1,88 @@
+//! Change notifications by topic. They carry no data and only reduce latency: listeners also poll.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+/// The part of the database that changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Topic {
+    /// The worker registry or the ownership of a lease.
+    Cluster,
+    /// Shard owners have control changes to apply.
+    Control,
+    /// A shard owner has applied control changes.
+    ControlApplied,
+    /// A subscription changed.
+    Subscriptions,
+    /// Subscriptions were backed up to the bucket.
+    SubscriptionsBackedUp,
+    /// The suspended client addresses changed.
+    Addresses,
+}
+
+impl Topic {
+    /// The notification's payload. Must stay the same across releases.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Topic::Cluster => "cluster",
+            Topic::Control => "control",
+            Topic::ControlApplied => "control_applied",
+            Topic::Subscriptions => "subscriptions",
+            Topic::SubscriptionsBackedUp => "subscriptions_backed_up",
+            Topic::Addresses => "addresses",
+        }
+    }
+}
+
+/// A subscription to one [`Topic`], with polling as the fallback.
+#[derive(Clone, Debug)]
+pub struct Listener {
+    notifications: watch::Receiver<()>,
+    poll_interval: Duration,
+    last_wake: Instant,
+}
+
+impl Listener {
+    /// Waits until the topic may have changed since the last return: a notification arrived, the
+    /// connection was re-established, or the poll interval passed. Cancel-safe.
+    pub async fn changed(&mut self) {
+        tokio::select! {
+            biased;
+            Ok(()) = self.notifications.changed() => {}
+            () = sleep(self.poll_interval.saturating_sub(self.last_wake.elapsed())) => {}
+        }
+        self.last_wake = Instant::now();
+    }
+}
+
+/// Delivers notifications to the listeners in this process.
+#[derive(Clone, Default)]
+pub(crate) struct Notifier(Arc<Mutex<HashMap<Topic, watch::Sender<()>>>>);
+
+impl Notifier {
+    pub(crate) fn listen(&self, topic: Topic, poll_interval: Duration) -> Listener {
+        Listener {
+            notifications: self.0.lock().entry(topic).or_default().subscribe(),
+            poll_interval,
+            last_wake: Instant::now(),
+        }
+    }
+
+    /// Call only after the commit.
+    pub(crate) fn wake(&self, topic: Topic) {
+        self.wake_if(|other| other == topic);
+    }
+
+    pub(crate) fn wake_if(&self, matches: impl Fn(Topic) -> bool) {
+        for (topic, sender) in &*self.0.lock() {
+            if matches(*topic) {
+                sender.send_replace(());
+            }
+        }
+    }
+}
