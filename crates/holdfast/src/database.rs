@@ -194,7 +194,7 @@ fn told(error: store::postgres::OpenError) -> DatabaseError {
     use store::StoreError::UnknownSchema;
     use store::postgres::OpenError::Store;
     match error {
-        Store(UnknownSchema { .. }) => DatabaseError::Schema(error),
+        Store(UnknownSchema { found, known }) if found < known => DatabaseError::Schema(error),
         error => DatabaseError::Postgres(error),
     }
 }

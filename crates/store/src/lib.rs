@@ -185,7 +185,7 @@ pub enum StoreError {
     #[error("the database has invalid contents: {0}; check it with `holdfast verify`")]
     Corrupt(String),
     /// The schema is older than this program's, or newer and not declared compatible with it.
-    #[error("the database's schema is at version {found}, and this program's is version {known}")]
+    #[error("the database's schema is at version {found}, and this program's is version {known}{}", schema::remedy(*.found, *.known))]
     UnknownSchema {
         /// The last migration the database has been through.
         found: i64,

@@ -36,3 +36,11 @@ pub(crate) fn error(error: MigrateError, failed: fn(sqlx::Error) -> StoreError) 
         other => unavailable(&format!("the migrations could not be run: {other}")),
     }
 }
+
+/// The end of the message of [`StoreError::UnknownSchema`].
+pub(crate) fn remedy(found: i64, known: i64) -> &'static str {
+    match found > known {
+        true => "; they are incompatible: run a newer release, or restore an earlier backup",
+        false => "",
+    }
+}

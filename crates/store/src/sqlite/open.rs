@@ -294,16 +294,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_database_of_a_newer_program_is_refused() {
+    async fn a_newer_schema_is_refused_unless_it_is_declared_compatible() {
         let folder = tempfile::tempdir().unwrap();
         let store = SqliteStore::open(folder.path()).await.unwrap();
         sqlx::query(
             "INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time)
-             VALUES (9999, 'newer', 1, x'00', 0)",
+             VALUES (9999, 'newer', 1, x'00', 0);
+             INSERT INTO schema_compatibility VALUES (9999, 21)",
         )
         .execute(&store.writer)
         .await
         .unwrap();
+        crate::Store::close(&store).await;
+        let store = SqliteStore::open(folder.path()).await.unwrap();
+        let undeclare = sqlx::query("DELETE FROM schema_compatibility");
+        undeclare.execute(&store.writer).await.unwrap();
         store.writer.close().await;
         drop(store);
         match SqliteStore::open(folder.path()).await.err().unwrap() {

@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 pub(crate) mod batches;
 pub(crate) mod behind;
+pub(crate) mod cluster;
 pub(crate) mod compacting;
 pub(crate) mod deleting;
 pub(crate) mod explaining;
@@ -49,6 +50,8 @@ macro_rules! conformance_tests {
             leases::a_lease_is_one_holders_until_it_is_given_back,
             leases::a_lease_that_ran_out_goes_to_whoever_asks,
             leases::a_lease_that_ran_out_untaken_can_be_prolonged,
+            cluster::workers_register_drain_expire_and_are_taken_over,
+            cluster::cluster_changes_notify_but_renewals_and_commits_do_not,
             leases::an_old_term_writes_nothing,
             leases::a_lease_given_back_writes_nothing,
             spaces::a_space_is_carried_once_however_often_it_is_asked_for,

@@ -9,7 +9,7 @@ use sqlx::{Connection, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
 use store::{BatchError, Lease, SpaceBatch, Store, StoreError};
 
-use super::{CONNECTIONS, Fresh, Meddler, batch_for, fresh, opened};
+use super::{CONNECTIONS, Fresh, Meddler, UNRESERVED, batch_for, fresh, opened};
 use crate::conformance::model::{Model, commit, keeping, version};
 use crate::conformance::{AN_HOUR, carry};
 use testkit::postgres_server::Server;
@@ -199,15 +199,15 @@ async fn connections_that_say_nothing_any_more_are_given_up_for_new_ones() {
         let reading = (0..at_once).map(|_| store.host_fact("any"));
         futures::future::join_all(reading).await
     };
-    assert!(read(CONNECTIONS).await.iter().all(Result::is_ok));
+    assert!(read(UNRESERVED).await.iter().all(Result::is_ok));
 
     proxy.strand();
     let batches = batch_for(held, keeping(vec![version(1)]));
     let committing = store.commit(&lease, &batches);
-    let (committed, others) = tokio::join!(committing, read(CONNECTIONS - 1));
+    let (committed, others) = tokio::join!(committing, read(UNRESERVED - 1));
     assert!(is_unavailable(&committed), "{committed:?}");
     assert!(others.iter().all(is_unavailable), "{others:?}");
-    assert!(read(CONNECTIONS).await.iter().all(Result::is_ok));
+    assert!(read(UNRESERVED).await.iter().all(Result::is_ok));
     commit(&*store, &lease, held, keeping(vec![version(1)])).await;
 }
 

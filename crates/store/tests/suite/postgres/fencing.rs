@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{Lease, StoreError, TakeLease};
+use store::{StoreError, TakeLease};
 
 use super::{Meddler, batch_for, fresh, opened, options};
+use crate::conformance::cluster::acquire;
 use crate::conformance::model::{Model, commit, keeping, version};
-use crate::conformance::{AN_HOUR, carry, holder};
+use crate::conformance::{AN_HOUR, carry, holder, lease_by};
 
 /// Ends a lease's time, though not its term.
 pub(crate) async fn let_run_out(meddler: &mut Meddler) {
@@ -17,11 +18,11 @@ pub(crate) async fn let_run_out(meddler: &mut Meddler) {
 }
 
 #[tokio::test]
-async fn a_takeover_waits_for_a_commit_that_passed_the_fence_and_sees_it() {
+async fn a_commit_in_flight_at_release_lands_before_the_next_term_or_never() {
     let fresh = fresh().await;
     let (held, old) = carry(&*fresh.store, 1).await;
     let mut meddler = Meddler::at(&fresh.server).await;
-    let_run_out(&mut meddler).await;
+    let successor = opened(&options(&fresh.server)).await;
 
     meddler.hold_up_commits().await;
     let committing = tokio::spawn({
@@ -32,22 +33,17 @@ async fn a_takeover_waits_for_a_commit_that_passed_the_fence_and_sees_it() {
         }
     });
     meddler.wait_for_a_held_commit().await;
-    let successor = opened(&options(&fresh.server)).await;
-    let taking = tokio::spawn({
-        let successor = Arc::clone(&successor);
-        async move { successor.take_lease(old.shard, holder(2), AN_HOUR).await }
-    });
-    meddler.wait_for_a_waiting_takeover().await;
-    assert!(!committing.is_finished() && !taking.is_finished());
+    fresh.store.release_leases(&[old]).await.unwrap();
+    assert_eq!(acquire(&*successor, 2, &[old.shard]).await, []);
 
     meddler.let_commits_go().await;
-    committing.await.unwrap().unwrap().pop().unwrap().unwrap();
-    let TakeLease::Taken(new) = taking.await.unwrap().unwrap() else {
-        panic!("a lease that ran out was not given");
-    };
-    assert_eq!(new.term, old.term + 1);
     let mut model = Model::default();
-    model.apply(&keeping(vec![version(1)]));
+    // On a slow machine the commit was old enough to be terminated.
+    if committing.await.unwrap().is_ok() {
+        model.apply(&keeping(vec![version(1)]));
+    }
+    let new = lease_by(&*successor, held, holder(2)).await;
+    assert_eq!(new.term, old.term + 1);
     model.check(&*successor, held).await;
 
     let late = batch_for(held, keeping(vec![version(2)]));
@@ -60,42 +56,36 @@ async fn a_takeover_waits_for_a_commit_that_passed_the_fence_and_sees_it() {
 }
 
 #[tokio::test]
-async fn a_commit_that_comes_while_a_takeover_waits_is_fenced() {
+async fn a_commit_that_starts_during_a_takeover_is_fenced() {
     let fresh = fresh().await;
     let (held, old) = carry(&*fresh.store, 1).await;
     let mut meddler = Meddler::at(&fresh.server).await;
     let_run_out(&mut meddler).await;
 
-    // Somebody who passed the fence keeps the takeover waiting; a commit queues behind it.
-    let mut passed = Meddler::at(&fresh.server).await;
-    passed
+    // The commit queues behind a takeover that has the lock but has not committed.
+    meddler
         .run(
-            "BEGIN; SELECT pg_advisory_xact_lock_shared(classid::int, objid::int)
-              FROM (SELECT x'73687264'::int, 0) AS shard (classid, objid)",
+            "BEGIN; SELECT pg_advisory_xact_lock(x'73687264'::int, 0);
+            UPDATE leases SET term = term + 1",
         )
         .await;
-    let successor = opened(&options(&fresh.server)).await;
-    let taking = tokio::spawn(async move {
-        successor
-            .take_lease(old.shard, holder(2), AN_HOUR)
-            .await
-            .unwrap()
+    let batches = batch_for(held, keeping(vec![version(1)]));
+    let (refused, ()) = tokio::join!(fresh.store.commit(&old, &batches), async {
+        meddler
+            .wait_until("SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)")
+            .await;
+        meddler.run("COMMIT").await;
     });
-    meddler.wait_for_a_waiting_takeover().await;
-    let committing = tokio::spawn({
-        let store = Arc::clone(&fresh.store);
-        let batches = batch_for(held, keeping(vec![version(1)]));
-        async move { store.commit(&old, &batches).await }
-    });
+    assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
+
+    // An earlier transaction blocks the takeover, which still revokes the lease.
+    let old = lease_by(&*fresh.store, held, holder(1)).await;
+    let_run_out(&mut meddler).await;
     meddler
-        .wait_until("SELECT count(*) = 2 FROM pg_locks WHERE NOT granted AND locktype = 'advisory'")
+        .run("BEGIN; SELECT pg_advisory_xact_lock_shared(x'73687264'::int, 0)")
         .await;
-    passed.run("ROLLBACK").await;
-    assert!(matches!(
-        taking.await.unwrap(),
-        TakeLease::Taken(Lease { .. })
-    ));
-    let refused = committing.await.unwrap();
+    assert_eq!(acquire(&*fresh.store, 2, &[old.shard]).await, []);
+    let refused = fresh.store.commit(&old, &batches).await;
     assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
     Model::default().check(&*fresh.store, held).await;
 }

@@ -2,6 +2,7 @@
 
 mod audit_cuts;
 mod bucket_cuts;
+mod cluster;
 mod connections;
 mod cuts;
 mod failures;
@@ -26,8 +27,9 @@ use store::postgres::{PostgresOptions, migrate};
 use store::{PostgresStore, SpaceBatch};
 use testkit::postgres_server::Server;
 
-/// Connections of a store in a test.
-const CONNECTIONS: u32 = 4;
+/// The unreserved connections of a store in a test, and its total.
+const UNRESERVED: u32 = 4;
+const CONNECTIONS: u32 = UNRESERVED + store::postgres::RESERVED_CONNECTIONS;
 
 /// A store on a server of its own, which goes with it.
 struct Fresh {
@@ -92,23 +94,15 @@ impl Meddler {
         .await;
     }
 
-    /// Waits until somebody waits for a shard's lock.
-    async fn wait_for_a_waiting_takeover(&mut self) {
-        self.wait_until(
-            "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND locktype = 'advisory')",
-        )
-        .await;
+    async fn is_true(&mut self, sql: &'static str) -> bool {
+        sqlx::query_scalar(sql)
+            .fetch_one(&mut self.0)
+            .await
+            .unwrap()
     }
 
     async fn wait_until(&mut self, sql: &'static str) {
-        loop {
-            let so: bool = sqlx::query_scalar(sql)
-                .fetch_one(&mut self.0)
-                .await
-                .unwrap();
-            if so {
-                return;
-            }
+        while !self.is_true(sql).await {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }

@@ -10,7 +10,7 @@ use crate::conformance::{AN_HOUR, carry};
 use testkit::postgres_server::Server;
 
 /// The last migration.
-const SCHEMA: i64 = 20;
+const SCHEMA: i64 = 21;
 
 async fn refused(server: &Server) -> OpenError {
     PostgresStore::open(&options(server)).await.err().unwrap()
@@ -90,6 +90,42 @@ async fn a_schema_older_or_newer_than_the_programs_is_refused_with_both_versions
         error.contains("migration 2 was applied by an incompatible build"),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn a_program_runs_and_restarts_after_an_expand_migration_but_not_after_a_contract() {
+    let Fresh { store, server } = fresh().await;
+    let apply = |number: i64, oldest_program: i64| {
+        server.run_sql(&format!(
+            "DO $$ DECLARE name text; BEGIN
+                FOR name IN SELECT tablename FROM pg_tables WHERE schemaname = 'public' LOOP
+                    EXECUTE format('ALTER TABLE %I ADD COLUMN added_{number} text', name);
+                END LOOP;
+            END $$;
+            INSERT INTO schema_compatibility VALUES ({number}, {oldest_program});
+            INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time)
+            VALUES ({number}, 'later', true, '', 0)"
+        ));
+    };
+    let work = async |store: &dyn store::Store, number| {
+        let (space, lease) = carry(store, 1).await;
+        commit(store, &lease, space, keeping(vec![version(number)])).await;
+        store.read_clock().await.unwrap();
+        store.cluster_snapshot().await.unwrap();
+    };
+    work(&*store, 1).await;
+    apply(SCHEMA + 1, SCHEMA);
+    work(&*store, 2).await;
+    let migrated = migrate(&options(&server), None).await.unwrap();
+    assert_eq!((migrated.from, migrated.to), (SCHEMA + 1, SCHEMA + 1));
+    work(&*opened(&options(&server)).await, 3).await;
+
+    // A later, compatible migration does not hide an incompatible one.
+    apply(SCHEMA + 2, SCHEMA + 1);
+    apply(SCHEMA + 3, SCHEMA);
+    let error = refused(&server).await.to_string();
+    assert!(error.contains("run a newer release"), "{error}");
+    assert!(migrate(&options(&server), None).await.is_err());
 }
 
 #[tokio::test]

@@ -410,12 +410,13 @@ async fn every_table_of_entries_is_searched_by_an_index() {
     let_counts_arrive(&*store, &mut meddler).await;
     let searched = sqlx::query(
         "SELECT relname::text, seq_scan, idx_scan FROM pg_stat_user_tables
-         WHERE relname NOT IN ('deployment', 'watermark', '_sqlx_migrations')",
+         WHERE relname NOT IN ('deployment', 'watermark', '_sqlx_migrations',
+             'schema_compatibility', 'workers')",
     )
     .fetch_all(&mut meddler.0)
     .await
     .unwrap();
-    assert_eq!(searched.len(), 30);
+    assert_eq!(searched.len(), 31);
     for row in searched {
         let table: String = row.get(0);
         let (gone_through, by_index): (i64, i64) = (row.get(1), row.get(2));
