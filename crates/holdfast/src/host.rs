@@ -281,6 +281,7 @@ impl Host {
             addresses: Arc::clone(&addresses),
             service: upkeep.clone(),
             clock: seconds_since_1970,
+            store: Arc::clone(database.store()),
         };
         late.admin.come(admin::routes(admin, token));
         let _ = late.worker.set(Arc::clone(&worker));

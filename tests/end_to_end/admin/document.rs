@@ -11,7 +11,7 @@ use super::schema::fits;
 use crate::kit::{Kit, WAIT, found};
 
 /// What an operation is called with: what stands in its path, and its body.
-fn given(operation: &str, space: &Space, carried: &NewSpace) -> (String, Value) {
+fn given(operation: &str, space: &Space, carried: &NewSpace, worker: &str) -> (String, Value) {
     let id = space.id().to_string();
     match operation {
         "carry" | "read_back" => {
@@ -19,6 +19,7 @@ fn given(operation: &str, space: &Space, carried: &NewSpace) -> (String, Value) 
             (String::new(), json!({ "space": text.unwrap() }))
         }
         "stop_carrying" | "suspend" | "resume" => (id, Value::Null),
+        "cluster" | "drain" | "undrain" => (worker.to_owned(), Value::Null),
         "space" => (carried.space.to_string(), Value::Null),
         "subscription" | "unset_quota" => (SUBSCRIPTION.to_owned(), Value::Null),
         "set_quota" => (SUBSCRIPTION.to_owned(), json!({ "bytes": 5 })),
@@ -83,6 +84,8 @@ async fn every_call_answers_as_the_document_says_and_is_noted_if_it_changes_some
     // So that every list has something.
     let somebody = "/admin/suspended/192.0.2.1";
     call(&kit, "put", somebody, &token, &Value::Null).await;
+    let cluster = get("/admin/cluster").await;
+    let worker = cluster["workers"][0]["id"].as_str().unwrap();
     let document = get("/admin/openapi.json").await;
     for (path, operations) in document["paths"].as_object().unwrap() {
         for method in ["get", "put", "post", "patch", "delete"] {
@@ -92,7 +95,7 @@ async fn every_call_answers_as_the_document_says_and_is_noted_if_it_changes_some
                 continue;
             };
             let id = operation["operationId"].as_str().unwrap();
-            let (part, body) = given(id, &space, &carried);
+            let (part, body) = given(id, &space, &carried, worker);
             let target = match path.split_once('{') {
                 Some((before, after)) => {
                     format!("{before}{part}{}", after.split_once('}').unwrap().1)
@@ -106,7 +109,9 @@ async fn every_call_answers_as_the_document_says_and_is_noted_if_it_changes_some
 
             let answer = call(&kit, method, &target, &token, &body).await;
             let told = String::from_utf8_lossy(&answer.body);
-            assert!((200..300).contains(&answer.status), "{id}: {told}");
+            // The only worker cannot be drained.
+            let expected = if id == "drain" { 409..410 } else { 200..300 };
+            assert!(expected.contains(&answer.status), "{id}: {told}");
             assert_ne!(told, "[]", "{id} shows nothing to check");
             check(&document, operation, &answer);
             let added = noted().await - before;

@@ -9,6 +9,7 @@ mod audit;
 mod audit_writer;
 mod bucket;
 mod carried;
+mod cluster;
 mod error;
 mod openapi;
 mod spaces;
@@ -22,7 +23,7 @@ use std::sync::Arc;
 
 use axum::extract::DefaultBodyLimit;
 use axum::{Extension, Router, middleware};
-use store::{AuditTrail, HostingStore};
+use store::{AuditTrail, HostingStore, Store};
 use utoipa::openapi::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -34,6 +35,7 @@ use error::AdminError;
 pub use addresses::AddressList;
 pub use audit::AuditView;
 pub use carried::{CarriedView, CarryRequest};
+pub use cluster::{ClusterView, LeaseView, WorkerView};
 pub use spaces::{AskingView, SpaceView};
 pub use subscription_views::{
     PassedView, RoomView, Standing, SubscriptionDetails, SubscriptionView,
@@ -62,6 +64,8 @@ pub struct Admin {
     pub service: Option<Arc<SubscriptionService>>,
     /// The time now, in seconds since 1970.
     pub clock: fn() -> u64,
+    /// The worker registry and the leases.
+    pub store: Arc<dyn Store>,
 }
 
 impl Admin {
@@ -101,6 +105,8 @@ fn described() -> (Router<Arc<Admin>>, OpenApi) {
         .routes(routes!(suspended::suspended))
         .routes(routes!(suspended::suspend, suspended::resume))
         .routes(routes!(sweep::sweep))
+        .routes(routes!(cluster::cluster))
+        .routes(routes!(cluster::drain, cluster::undrain))
         .routes(routes!(audit::audit))
         .routes(routes!(openapi::openapi))
         .split_for_parts()

@@ -1,6 +1,7 @@
-//! `holdfast admin`: what the operator asks of a running host about subscriptions.
+//! `holdfast admin`: manages the subscriptions and workers of a running host.
 
 mod amounts;
+mod cluster;
 mod told;
 
 use std::io::Write;
@@ -13,8 +14,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{
-    AuditView, PaidUntilRequest, QuotaRequest, SpaceView, SubscriptionDetails, SubscriptionView,
-    SuspendedView,
+    AuditView, ClusterView, PaidUntilRequest, QuotaRequest, SpaceView, SubscriptionDetails,
+    SubscriptionView, SuspendedView, WorkerView,
 };
 use crate::carry::client;
 use crate::config::{Config, ConfigArgs};
@@ -34,6 +35,18 @@ pub struct AdminArgs {
 
 #[derive(Subcommand)]
 enum AdminCommand {
+    /// Show the workers with their versions, shards and load
+    Cluster(ConfigArgs),
+    /// Move a worker's shards to the other workers, and wait until it has none
+    Drain {
+        /// The worker's name, link address or id prefix
+        worker: String,
+        /// Return the worker to service instead
+        #[arg(long)]
+        undo: bool,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
     /// List the subscriptions
     Subscriptions(ConfigArgs),
     /// Show a subscription, and how the spaces stand that it asks for
@@ -109,6 +122,15 @@ pub async fn run(args: &AdminArgs, config: &Config, out: &mut impl Write) -> Res
         out,
     };
     match &args.command {
+        AdminCommand::Cluster(_) => {
+            let call = Call::new(Method::GET, "cluster".to_owned());
+            asking.one::<ClusterView>(call).await
+        }
+        AdminCommand::Drain { worker, undo, .. } if *undo => {
+            let call = Call::new(Method::DELETE, cluster::draining_path(worker));
+            asking.one::<WorkerView>(call).await
+        }
+        AdminCommand::Drain { worker, .. } => asking.tell(&cluster::drain(config, worker).await?),
         AdminCommand::Subscriptions(_) => {
             let after = |last: &SubscriptionView| format!("after={}", escaped(&last.id));
             asking.all("subscriptions", after, usize::MAX).await

@@ -1,0 +1,183 @@
+//! The state of the cluster, and draining a worker.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use serde::{Deserialize, Serialize};
+use store::{ClusterSnapshot, WorkerStatus};
+use utoipa::ToSchema;
+
+use super::Admin;
+use super::audit_writer::AuditEvent;
+use super::error::AdminError;
+
+/// A shorter prefix could match a mistyped name.
+const MIN_ID_PREFIX: usize = 4;
+const UNKNOWN_WORKER: &str = "no live worker has this name, address or id prefix (at least 4 \
+    characters); `holdfast admin cluster` lists the workers";
+const AMBIGUOUS_WORKER: &str = "several workers match; use an id from `holdfast admin cluster`";
+const LAST_WORKER: &str = "no other worker could take over its shards; start one, or return a \
+    drained one to service with `holdfast admin drain --undo`";
+
+/// The workers and the ownership of the shards.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct ClusterView {
+    /// The number of shards.
+    pub shards: usize,
+    /// The shards whose lease is free or expired.
+    pub unowned: Vec<u32>,
+    /// The id of the worker that runs the singleton jobs.
+    pub leader: Option<String>,
+    /// The live workers, sorted by id.
+    pub workers: Vec<WorkerView>,
+    /// The unexpired leases, sorted by shard.
+    pub leases: Vec<LeaseView>,
+}
+
+/// A live worker, as of its last heartbeat.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct WorkerView {
+    /// 32 hex digits, new at each start.
+    pub id: String,
+    /// Its host name.
+    pub name: String,
+    /// Its advertised link address.
+    pub address: Option<String>,
+    /// The version of its program.
+    pub version: String,
+    /// Whether it hands over its shards and acquires none.
+    pub draining: bool,
+    /// The shards it owns.
+    pub shards: Vec<u32>,
+    /// Spaces in memory.
+    pub open_spaces: u64,
+    /// Client connections.
+    pub connections: u64,
+    /// Versions committed since it started.
+    pub versions_committed: u64,
+}
+
+/// The lease of a shard.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct LeaseView {
+    /// The shard.
+    pub shard: u32,
+    /// The id of a worker, or of a command such as `restore`.
+    pub holder: String,
+    /// Incremented by every takeover.
+    pub term: u64,
+    /// Milliseconds until it expires, unless it is renewed.
+    pub expires_in_ms: u64,
+}
+
+impl From<&ClusterSnapshot> for ClusterView {
+    fn from(snapshot: &ClusterSnapshot) -> ClusterView {
+        let unowned = (0..).zip(&snapshot.shards).filter(|(_, it)| it.is_none());
+        let workers = snapshot.workers.iter();
+        let leases = snapshot.shards.iter().flatten().map(|status| LeaseView {
+            shard: status.lease.shard.0,
+            holder: status.lease.holder.to_string(),
+            term: status.lease.term,
+            expires_in_ms: status.expires_in.as_millis().try_into().unwrap_or(u64::MAX),
+        });
+        ClusterView {
+            shards: snapshot.shards.len(),
+            unowned: unowned.map(|(shard, _)| shard).collect(),
+            leader: snapshot.leader.map(|it| it.lease.holder.to_string()),
+            workers: workers.map(|it| WorkerView::new(snapshot, it)).collect(),
+            leases: leases.collect(),
+        }
+    }
+}
+
+impl WorkerView {
+    fn new(snapshot: &ClusterSnapshot, worker: &WorkerStatus) -> WorkerView {
+        let WorkerStatus { info, load, .. } = worker.clone();
+        WorkerView {
+            id: info.id.to_string(),
+            name: info.name,
+            address: info.address,
+            version: info.version,
+            draining: worker.is_draining,
+            shards: snapshot.shards_of(info.id).map(|shard| shard.0).collect(),
+            open_spaces: load.open_spaces,
+            connections: load.connections,
+            versions_committed: load.versions_committed,
+        }
+    }
+}
+
+/// Lists the workers with their shards and load.
+#[utoipa::path(get, path = "/admin/cluster", responses((status = OK, body = ClusterView), AdminError))]
+pub(super) async fn cluster(
+    State(admin): State<Arc<Admin>>,
+) -> Result<Json<ClusterView>, AdminError> {
+    let snapshot = admin.store.cluster_snapshot().await?;
+    Ok(Json(ClusterView::from(&snapshot)))
+}
+
+/// Starts draining a worker, given by name, address or id prefix. Does not wait for the handover.
+#[utoipa::path(
+    put,
+    path = "/admin/cluster/draining/{worker}",
+    responses((status = OK, body = WorkerView), AdminError)
+)]
+pub(super) async fn drain(
+    State(admin): State<Arc<Admin>>,
+    Path(worker): Path<String>,
+) -> Result<Json<WorkerView>, AdminError> {
+    set_draining(&admin, &worker, true).await.map(Json)
+}
+
+/// Returns a drained worker to service.
+#[utoipa::path(
+    delete,
+    path = "/admin/cluster/draining/{worker}",
+    responses((status = OK, body = WorkerView), AdminError)
+)]
+pub(super) async fn undrain(
+    State(admin): State<Arc<Admin>>,
+    Path(worker): Path<String>,
+) -> Result<Json<WorkerView>, AdminError> {
+    set_draining(&admin, &worker, false).await.map(Json)
+}
+
+async fn set_draining(
+    admin: &Admin,
+    selector: &str,
+    draining: bool,
+) -> Result<WorkerView, AdminError> {
+    let store = Arc::clone(&admin.store);
+    let snapshot = store.cluster_snapshot().await?;
+    let worker = find(&snapshot.workers, selector)?;
+    let (id, view) = (worker.info.id, WorkerView::new(&snapshot, worker));
+    let mut others = snapshot.workers.iter().filter(|other| other.info.id != id);
+    let is_last = others.all(|other| other.is_draining);
+    let event = AuditEvent::new(if draining { "drain" } else { "drain undo" });
+    let update = admin.audited(event.about(id).detail(&view.name), async move {
+        if draining && is_last {
+            return Err(AdminError::new(StatusCode::CONFLICT, LAST_WORKER));
+        }
+        match store.set_draining(id, draining).await? {
+            true => Ok(()),
+            false => Err(AdminError::not_found(UNKNOWN_WORKER)),
+        }
+    });
+    update.await?;
+    Ok(WorkerView { draining, ..view })
+}
+
+fn find<'a>(workers: &'a [WorkerStatus], selector: &str) -> Result<&'a WorkerStatus, AdminError> {
+    let mut matches = workers.iter().filter(|WorkerStatus { info, .. }| {
+        info.name == selector
+            || info.address.as_deref() == Some(selector)
+            || (selector.len() >= MIN_ID_PREFIX && info.id.to_string().starts_with(selector))
+    });
+    match (matches.next(), matches.next()) {
+        (Some(worker), None) => Ok(worker),
+        (Some(_), Some(_)) => Err(AdminError::invalid(AMBIGUOUS_WORKER)),
+        (None, _) => Err(AdminError::not_found(UNKNOWN_WORKER)),
+    }
+}
