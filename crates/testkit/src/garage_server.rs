@@ -122,6 +122,10 @@ impl Garage {
         Err(made.unwrap_or_default())
     }
 
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     pub fn endpoint(&self) -> String {
         format!("http://{}", self.address)
     }

@@ -5,6 +5,7 @@
 
 pub mod accounts;
 pub mod bad_vendor;
+pub mod cluster;
 pub mod counted_requests;
 pub mod far_link;
 pub mod file_client;

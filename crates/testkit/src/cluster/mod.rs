@@ -1,0 +1,349 @@
+//! A cluster of real `holdfast` processes with its own Postgres server, S3 prefix and host key.
+//!
+//! Use it from the main task of a multi-threaded runtime: the proxies run on the runtime's other
+//! threads, and the kernel kills each process when the thread that started it ends.
+
+pub mod intruder;
+mod node;
+mod proxy;
+
+use std::fs::File;
+use std::io::Write;
+use std::ops::Index;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use minca_record::base64url;
+use tempfile::TempDir;
+
+use crate::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
+use crate::poll::TIMEOUT;
+use crate::postgres_server::Server;
+use node::reserve_port;
+pub use node::{Node, Role, Route};
+pub use proxy::Proxy;
+use proxy::Upstream;
+
+/// The seed of every test cluster's host key.
+pub const HOST_SEED: [u8; 32] = [42; 32];
+
+/// The number of shards, which is the server's default.
+pub const SHARDS: u32 = 64;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+const DEFAULT_FLAGS: [&str; 8] = [
+    "--lease-seconds=5",
+    "--bucket-allow-http=true",
+    "--hosting-enabled=true",
+    "--hosting-free=true",
+    // All devices of a test share one address.
+    "--limits-new-per-address-per-second=10000",
+    "--limits-new-per-address-burst=10000",
+    "--limits-unadmitted-per-address=2048",
+    "--hosting-new-subscriptions-per-day=10000",
+];
+
+/// Identifies a [`Node`]: `cluster[id]`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeId(usize);
+
+/// Dropping the cluster kills its processes. Logs are kept if the test has failed.
+pub struct Cluster {
+    binary: PathBuf,
+    flags: Vec<String>,
+    has_proxies: bool,
+    nodes: Vec<Node>,
+    postgres: Server,
+    folder: TempDir,
+}
+
+impl Cluster {
+    /// Creates a cluster without nodes. `flags` have the form `--name=value` and apply to all nodes.
+    pub fn new(binary: impl Into<PathBuf>, flags: &[&str]) -> Cluster {
+        Cluster::create(binary.into(), flags, Server::start(), true)
+    }
+
+    /// Like [`Cluster::new`], but without proxies and with Postgres's default WAL: for benchmarks.
+    pub fn direct(binary: impl Into<PathBuf>, flags: &[&str]) -> Cluster {
+        Cluster::create(binary.into(), flags, Server::as_installed(), false)
+    }
+
+    fn create(binary: PathBuf, flags: &[&str], postgres: Server, has_proxies: bool) -> Cluster {
+        let folder = TempDir::with_prefix("holdfast-cluster-").unwrap();
+        let key = folder.path().join("host.key");
+        let file = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&key);
+        writeln!(file.unwrap(), "{}", base64url::encode(&HOST_SEED)).unwrap();
+        let mut all = vec![
+            format!("--host-key={}", key.display()),
+            format!("--data={}", folder.path().join("data").display()),
+            format!("--store-url={}", postgres.url()),
+            format!("--bucket-url=s3://{BUCKET}/{}", fresh_prefix()),
+            format!("--bucket-endpoint={}", garage().endpoint()),
+            format!("--bucket-region={REGION}"),
+            format!("--bucket-key-id={}", OWNER.0),
+            format!("--bucket-secret={}", OWNER.1),
+        ];
+        all.extend(
+            DEFAULT_FLAGS
+                .iter()
+                .chain(flags)
+                .map(|flag| (*flag).to_owned()),
+        );
+        let cluster = Cluster {
+            binary,
+            flags: all,
+            has_proxies,
+            nodes: Vec::new(),
+            postgres,
+            folder,
+        };
+        cluster.migrate();
+        cluster
+    }
+
+    fn migrate(&self) {
+        let output = self.base_command("migrate").output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    /// Replaces the database with an empty, migrated one. No node may be running.
+    pub fn erase_database(&self) {
+        assert!(!self.nodes.iter().any(Node::is_running));
+        self.postgres.run_sql(
+            "SET client_min_messages = error; DROP SCHEMA public CASCADE; CREATE SCHEMA public",
+        );
+        self.migrate();
+    }
+
+    pub fn postgres(&mut self) -> &mut Server {
+        &mut self.postgres
+    }
+
+    /// Starts a new node and waits until it is ready.
+    pub async fn add(&mut self, role: Role) -> NodeId {
+        let id = self.define(role);
+        self.start(id).await;
+        id
+    }
+
+    /// Adds a node without starting it.
+    pub fn define(&mut self, role: Role) -> NodeId {
+        let id = NodeId(self.nodes.len());
+        let name = format!("{}-{}", role.name(), id.0);
+        let mut node = Node {
+            log: self.folder.path().join(format!("{name}.log")),
+            name,
+            role,
+            ports: std::array::from_fn(|_| reserve_port()),
+            proxies: None,
+            process: None,
+            starts: 0,
+        };
+        let upstreams = [
+            Upstream::Tcp(node.link_address()),
+            Upstream::Unix(self.postgres.directory().join(".s.PGSQL.5432")),
+            Upstream::Tcp(garage().address()),
+        ];
+        node.proxies = self.has_proxies.then(|| upstreams.map(Proxy::start));
+        self.nodes.push(node);
+        id
+    }
+
+    /// Starts a stopped node and waits until it is ready.
+    pub async fn start(&mut self, id: NodeId) {
+        self.start_all(&[id]).await;
+    }
+
+    /// Starts stopped nodes concurrently and waits until all are ready.
+    pub async fn start_all(&mut self, ids: &[NodeId]) {
+        for &id in ids {
+            self.spawn(id);
+        }
+        let started = Instant::now();
+        for &id in ids {
+            while !self[id].is_ready().await {
+                self.nodes[id.0].assert_alive();
+                assert!(
+                    started.elapsed() < TIMEOUT,
+                    "{} is not ready",
+                    self[id].name
+                );
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    fn spawn(&mut self, id: NodeId) {
+        self.nodes[id.0].starts += 1;
+        let node = &self[id];
+        assert!(!node.is_running(), "{} is already running", node.name);
+        let mut command = self.command(id, "serve").into_std();
+        command.args(["--role", node.role.name()]);
+        command.env("PGAPPNAME", node.process_name());
+        let mut advertised = node.link_address();
+        if let Some([link, postgres, bucket]) = &node.proxies {
+            advertised = link.address();
+            command.arg(format!("--bucket-endpoint=http://{}", bucket.address()));
+            command.arg(format!(
+                "--store-url=postgres://holdfast@{}/postgres?sslmode=disable",
+                postgres.address()
+            ));
+        }
+        if node.role != Role::Front {
+            command.arg(format!("--link-listen={}", node.link_address()));
+            command.arg(format!("--link-advertise={advertised}"));
+        }
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(&node.log)
+            .unwrap();
+        command.stdout(log.try_clone().unwrap()).stderr(log);
+        self.nodes[id.0].process = Some(command.spawn().unwrap());
+    }
+
+    /// Sends SIGTERM and waits for a successful exit.
+    pub async fn stop(&mut self, id: NodeId) {
+        self.stop_all(&[id]).await;
+    }
+
+    /// Sends SIGTERM to several nodes at once and waits for their successful exits.
+    pub async fn stop_all(&mut self, ids: &[NodeId]) {
+        for id in ids {
+            self.nodes[id.0].assert_alive();
+            self.nodes[id.0].signal("-TERM");
+        }
+        for id in ids {
+            let node = &mut self.nodes[id.0];
+            let process = node.process.as_mut().unwrap();
+            crate::eventually!(process.try_wait().unwrap().is_some());
+            let status = node.process.take().unwrap().wait().unwrap();
+            assert!(status.success(), "{} stopped with {status}", node.name);
+        }
+    }
+
+    /// Sends SIGKILL, if the node is running.
+    pub fn kill(&mut self, id: NodeId) {
+        self.nodes[id.0].assert_alive();
+        self.nodes[id.0].kill();
+    }
+
+    /// Sends SIGSTOP.
+    pub fn pause(&self, id: NodeId) {
+        self[id].signal("-STOP");
+    }
+
+    /// Sends SIGCONT.
+    pub fn resume(&self, id: NodeId) {
+        self[id].signal("-CONT");
+    }
+
+    /// Waits until the running workers own all shards in even shares. None may be paused.
+    pub async fn until_balanced(&self) {
+        let started = Instant::now();
+        loop {
+            let mut counts = Vec::new();
+            for node in &self.nodes {
+                if node.is_running() && node.role != Role::Front {
+                    counts.push(node.metric("minca_host_shards").await as u32);
+                }
+            }
+            let share = SHARDS / counts.len() as u32;
+            let is_even = counts.iter().all(|it| (share..=share + 1).contains(it));
+            if counts.iter().sum::<u32>() == SHARDS && is_even {
+                return;
+            }
+            assert!(started.elapsed() < TIMEOUT, "shards per worker: {counts:?}");
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// The binary with space-separated `arguments` and a node's settings. It bypasses the proxies.
+    pub fn command(&self, id: NodeId, arguments: &str) -> tokio::process::Command {
+        let node = &self[id];
+        let mut command = self.base_command(arguments);
+        command
+            .env("HOLDFAST_DATA", self.folder.path().join(&node.name))
+            .env("HOLDFAST_LISTEN", node.address().to_string())
+            .env(
+                "HOLDFAST_METRICS_LISTEN",
+                node.metrics_address().to_string(),
+            )
+            .env("HOLDFAST_ADMIN_LISTEN", node.admin_address().to_string());
+        command.into()
+    }
+
+    /// Runs [`Cluster::command`], asserts that it succeeds, and returns its standard output.
+    pub async fn run(&self, id: NodeId, arguments: &str) -> String {
+        let output = self.command(id, arguments).output().await.unwrap();
+        assert!(output.status.success(), "holdfast {arguments}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn base_command(&self, arguments: &str) -> Command {
+        let mut command = Command::new("setpriv");
+        command
+            .args(["--pdeathsig", "KILL", "--"])
+            .arg(&self.binary);
+        command
+            .args(arguments.split_whitespace())
+            .stdin(Stdio::null());
+        // As variables, settings can be repeated, and commands that take none ignore them.
+        for flag in &self.flags {
+            let (name, value) = flag
+                .trim_start_matches('-')
+                .split_once('=')
+                .expect("--name=value");
+            command.env(
+                format!("HOLDFAST_{}", name.to_uppercase().replace('-', "_")),
+                value,
+            );
+        }
+        command
+    }
+
+    /// Asserts that no process has exited on its own, panicked or reported a database rollback.
+    pub fn assert_healthy(&mut self) {
+        for node in &mut self.nodes {
+            node.assert_alive();
+            for line in node.log().lines() {
+                let is_fatal = line.contains("panicked") || line.contains("rollback detected");
+                assert!(!is_fatal, "{}: {line}", node.name);
+            }
+        }
+    }
+}
+
+impl Index<NodeId> for Cluster {
+    type Output = Node;
+
+    fn index(&self, id: NodeId) -> &Node {
+        &self.nodes[id.0]
+    }
+}
+
+#[allow(clippy::print_stderr, reason = "explains a failed test")]
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.nodes.iter_mut().for_each(Node::kill);
+        if !std::thread::panicking() {
+            return;
+        }
+        for node in &self.nodes {
+            let log = node.log();
+            for line in log.lines().skip(log.lines().count().saturating_sub(10)) {
+                eprintln!("{}: {line}", node.name);
+            }
+        }
+        let _ = std::fs::write(self.folder.path().join("postgres.log"), self.postgres.log());
+        self.folder.disable_cleanup(true);
+        eprintln!("full logs: {}", self.folder.path().display());
+    }
+}
