@@ -35,14 +35,16 @@ impl SignatureChecks {
     }
 
     /// Runs `check` in its turn. `None` if it panicked or the runtime is going down.
-    pub(crate) async fn run<T, F>(&self, check: F) -> Option<T>
+    pub(crate) async fn run<T, F>(&self, is_counted: bool, check: F) -> Option<T>
     where
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
         let turn = {
-            self.waiting.fetch_add(1, Ordering::Relaxed);
-            let _waits = Waits(&self.waiting);
+            let _waits = is_counted.then(|| {
+                self.waiting.fetch_add(1, Ordering::Relaxed);
+                Waits(&self.waiting)
+            });
             self.running.acquire().await.ok()?
         };
         let result = tokio::task::spawn_blocking(check).await.ok();
@@ -66,7 +68,7 @@ mod tests {
             let checks = Arc::clone(&checks);
             async move {
                 checks
-                    .run(move || {
+                    .run(true, move || {
                         began.send(()).unwrap();
                         wait.recv().unwrap();
                         1
@@ -80,7 +82,7 @@ mod tests {
         assert!(!checks.is_full());
         let queued = tokio::spawn({
             let checks = Arc::clone(&checks);
-            async move { checks.run(|| 2).await }
+            async move { checks.run(true, || 2).await }
         });
         while !checks.is_full() {
             tokio::task::yield_now().await;

@@ -97,10 +97,12 @@ pub struct Waits {
     pub http: Duration,
     /// For the hello, from the challenge on; then `4008`.
     pub hello: Duration,
-    /// For the worker to say what a proof is judged against; then it counts as not held.
-    pub door: Duration,
-    /// For the worker to admit or refuse; then `1011`.
-    pub verdict: Duration,
+    /// How long a handshake may wait for the space's owner, from the upgrade; then `1013`. Must
+    /// exceed a lease, so that a handshake outlasts a failover.
+    pub hold: Duration,
+    /// How long work in flight may finish before a `1001`: the previous owner's output after a
+    /// shard moves, and accepted handshakes at shutdown.
+    pub grace: Duration,
     /// Between two pings.
     pub ping: Duration,
     /// For one message to be whole, and a second more for each 64 KiB that came; then the
@@ -157,8 +159,8 @@ impl Default for Waits {
             headers: Duration::from_secs(10),
             http: Duration::from_secs(120),
             hello: Duration::from_secs(10),
-            door: Duration::from_secs(10),
-            verdict: Duration::from_secs(60),
+            hold: Duration::from_secs(60),
+            grace: Duration::from_secs(2),
             ping: Duration::from_secs(20),
             arrival: Duration::from_secs(120),
             stalled: Duration::from_secs(60),

@@ -52,8 +52,9 @@ impl Claim {
     /// The close that refuses it, the same for whatever is missing.
     pub(crate) fn check(self, identity: &HostIdentity) -> Result<Proven, Close> {
         let held = match self.answer {
+            ReadPolicy::Unavailable => return Err(Close::TryAgainLater),
             _ if ContentId::parse(&self.space).is_err() => Held::Nothing,
-            ReadPolicy::NotHosted | ReadPolicy::Unavailable => Held::Nothing,
+            ReadPolicy::NotHosted => Held::Nothing,
             ReadPolicy::Public => Held::Public,
             ReadPolicy::Private { read_key } => Held::Private {
                 current_read_key: read_key,

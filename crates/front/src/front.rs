@@ -7,28 +7,22 @@ use crate::listener::Rejector;
 use crate::mailbox::Order;
 use crate::metrics::FrontMetrics;
 use crate::peer::{End, Peer};
-use crate::router::route;
+use crate::routing::{Directory, Route};
 use crate::shared::{Phase, Shared};
 use crate::{closing, handshake, open};
 use axum::Router;
 use axum::serve::Listener;
-use futures::FutureExt;
 use http::StatusCode;
-use link::{FrontEnd, ToWorker};
+use link::ToWorker;
 use minca_sync::close::Close;
 use std::collections::HashSet;
 use std::net::SocketAddr;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
-
-/// How long, once all is over, a connection that is gone still tries to say so.
-const LAST_WORDS: Duration = Duration::from_secs(1);
 
 /// The front-end itself; see [`Front::start`].
 pub struct Front;
@@ -53,14 +47,13 @@ impl Front {
         listeners: Vec<L>,
         config: FrontConfig,
         identity: HostIdentity,
-        link: FrontEnd,
+        directory: Arc<dyn Directory>,
         metrics: FrontMetrics,
     ) -> FrontHandle
     where
         L: Listener<Addr = SocketAddr>,
     {
-        let (to_worker, from_worker) = link.split();
-        let shared = Arc::new(Shared::new(&config, identity, to_worker, metrics));
+        let shared = Arc::new(Shared::new(&config, identity, directory, metrics));
         let router = routes(&shared, config.extra_routes);
         let connections = TaskTracker::new();
         let accepting = listeners
@@ -74,7 +67,7 @@ impl Front {
                 ))
             })
             .collect();
-        let routing = tokio::spawn(route(Arc::clone(&shared), from_worker));
+        let routing = tokio::spawn(Arc::clone(&shared.router).run());
         let suspending = tokio::spawn(close_suspended(
             Arc::clone(&shared),
             shared.suspended.changes(),
@@ -98,9 +91,7 @@ impl FrontHandle {
     /// that it is gone.
     pub async fn shutdown(mut self) {
         self.shared.enter(Phase::Draining);
-        self.shared
-            .places
-            .order_all(Order::CloseAfter(Close::ShuttingDown.code()));
+        self.shared.places.close_admitted();
         self.connections.close();
         let drain = self.shared.waits.drain;
         if timeout(drain, self.connections.wait()).await.is_err() {
@@ -114,13 +105,9 @@ impl FrontHandle {
 
     /// Whether a listener, or the task that enforces address suspensions, has died.
     pub fn has_failed(&self) -> bool {
-        self.suspending.is_finished() || self.accepting.iter().any(JoinHandle::is_finished)
-    }
-
-    /// Whether the link to the worker is down. Every socket is closed then, and the
-    /// front-end is of no more use.
-    pub fn is_cut_off(&self) -> bool {
         self.routing.is_finished()
+            || self.suspending.is_finished()
+            || self.accepting.iter().any(JoinHandle::is_finished)
     }
 }
 
@@ -191,15 +178,6 @@ async fn serve<S>(upgrade: Upgrade<S>, shared: Arc<Shared>)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let connection = upgrade.place.connection;
-    let target = upgrade.target;
-    if shared.phase() >= Phase::Draining {
-        // It began to shut down after this socket was taken and before it could be told.
-        upgrade
-            .place
-            .mailbox
-            .order(Order::CloseAfter(Close::ShuttingDown.code()));
-    }
     let mut peer = Peer::new(
         Arc::clone(&shared),
         upgrade.place,
@@ -207,22 +185,8 @@ where
         upgrade.unread,
     );
     tokio::select! {
-        // Even after a panic, the worker must learn that the connection is gone.
-        _ = AssertUnwindSafe(live(&mut peer, target)).catch_unwind() => {}
+        () = live(&mut peer, upgrade.target) => {}
         () = shared.reached(Phase::Over) => {}
-    }
-    let worker_knows = peer.worker_knows;
-    // The worker hears of it when there is nothing left of it.
-    drop(peer);
-    if worker_knows {
-        let gone = ToWorker::Closed { connection };
-        tokio::select! {
-            _ = shared.link.send(gone) => {}
-            () = async {
-                shared.reached(Phase::Over).await;
-                tokio::time::sleep(LAST_WORDS).await;
-            } => {}
-        }
     }
 }
 
@@ -230,31 +194,41 @@ async fn live<S>(peer: &mut Peer<S>, target: String)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let link = peer.shared.link.clone();
-    let metrics = peer.shared.metrics.clone();
-    let state = metrics.socket_in("handshake");
-    let admitted = Box::pin(handshake::admit(peer, &link, &target)).await;
-    drop(target);
-    drop(state);
-    let result = handshake::result_of(admitted.err(), peer.worker_knows);
-    metrics.handshakes.with_label_values(&[result]).inc();
-    let end = match admitted {
-        Err(end) => end,
-        Ok(()) => {
-            let _open = metrics.socket_in("open");
-            open::carry(peer, &link).await
-        }
+    // The route lives until the socket is closed, which is when the worker is told.
+    let route = Box::pin(handshake::run(peer, target)).await;
+    let end = match &route {
+        Ok(route) => serve_admitted(peer, route).await,
+        Err(end) => *end,
     };
-    if peer.worker_knows && matches!(end, End::Close { code, .. } if code == Close::TooBig.code()) {
-        let connection = peer.place.connection;
-        let _ = link.send(ToWorker::Oversized { connection }).await;
-    }
-    tracing::debug!(?end, "a socket ends");
-    let _closing = metrics.socket_in("closing");
-    // What still waits for the peer may be needed for others before the close is through.
+    tracing::debug!(?end, "closing a socket");
+    let _gauge = peer.shared.metrics.socket_in("closing");
+    // Memory pressure can evict the socket before its output is written.
     let mailbox = Arc::clone(&peer.place.mailbox);
     tokio::select! {
         () = Box::pin(closing::close(peer, end)) => {}
         () = mailbox.dropped() => {}
     }
+}
+
+async fn serve_admitted<S>(peer: &mut Peer<S>, route: &Route) -> End
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let _gauge = peer.shared.metrics.socket_in("open");
+    if peer.shared.phase() >= Phase::Draining {
+        // The welcome still goes out, which resets the client's redial backoff.
+        peer.place
+            .mailbox
+            .order(Order::CloseAfter(Close::ShuttingDown.code()));
+    }
+    let end = open::carry(peer, route).await;
+    let is = |close: Close| matches!(end, End::Close { code, .. } if code == close.code());
+    if is(Close::ShuttingDown) || is(Close::InternalError) {
+        peer.place.allow_redial();
+    } else if is(Close::TooBig) {
+        let connection = route.id();
+        let report = route.link().send(ToWorker::Oversized { connection });
+        let _ = Box::pin(timeout(peer.shared.waits.grace, report)).await;
+    }
+    end
 }

@@ -1,13 +1,15 @@
-//! From the `101` to the welcome, the host's part (04 §5.3). What decides is `minca-sync`'s;
-//! here is the order of the steps.
+//! The host's side of the handshake, from the `101` to the welcome (04 §5.3).
+//!
+//! While the space's owner is unavailable, the handshake is held instead of refused. That
+//! depends only on the shard, so it does not reveal whether the space exists.
 
-use crate::door::{Claim, Proven, fresh_nonce, space_to_ask};
+use crate::door::{Claim, fresh_nonce, space_to_ask};
 use crate::frame::Incoming;
-use crate::mailbox::Verdict;
+use crate::metrics::GaugeGuard;
 use crate::peer::{End, Peer, Turn, Why};
-use link::LinkSender;
+use crate::routing::Route;
+use futures::FutureExt;
 use link::{ReadPolicy, ToWorker};
-use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
 use minca_sync::frame::Frame;
 use minca_sync::handshake::{read_hello, write_challenge};
@@ -16,150 +18,111 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
-/// After this long the challenge is sent without `readKey`, which few clients need.
-const READ_KEY_TIMEOUT: Duration = Duration::from_secs(3);
+/// A handshake counts as held once it has waited this long for one reply from a worker.
+const HELD_AFTER: Duration = Duration::from_secs(1);
 
-/// Takes the socket through the handshake. When this ends well the peer is admitted and
-/// its welcome is queued.
-pub(crate) async fn admit<S>(
-    peer: &mut Peer<S>,
-    link: &LinkSender<ToWorker>,
-    target: &str,
-) -> Result<(), End>
+/// Runs the handshake and counts its result. On success the welcome is queued.
+pub(crate) async fn run<S>(peer: &mut Peer<S>, target: String) -> Result<Route, End>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let (space, proof) = prove(peer, link, target).await.map_err(|end| match end {
-        // Before the proof held the host's own failures look like any refusal.
-        End::Close { code, .. } if code == Close::InternalError.code() => {
-            End::close(Close::NotAReader)
-        }
-        other => other,
-    })?;
-    let waits = peer.shared.waits;
-    let connection = peer.place.connection;
+    let shared = Arc::clone(&peer.shared);
+    let _gauge = shared.metrics.socket_in("handshake");
+    let result = tokio::select! {
+        result = admit(peer, &target) => result,
+        () = shared.shutdown_grace_elapsed() => Err(End::close(Close::ShuttingDown)),
+    };
+    let (label, result) = match result {
+        Ok(Ok(route)) => ("admitted", Ok(route)),
+        Ok(Err(code)) => (
+            "by_worker",
+            Err(End::Close {
+                code,
+                after_output: false,
+            }),
+        ),
+        Err(end) => (result_label(end), Err(end)),
+    };
+    shared.metrics.handshakes.with_label_values(&[label]).inc();
+    result
+}
 
-    // Steps 7 to 9 are the worker's.
-    let admit = ToWorker::Admit {
+/// The inner error is the close code with which the worker refused the peer.
+async fn admit<S>(peer: &mut Peer<S>, target: &str) -> Result<Result<Route, u16>, End>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let shared = Arc::clone(&peer.shared);
+    let router = &shared.router;
+    let deadline = Instant::now() + shared.waits.hold;
+
+    // Steps 1 and 2.
+    let Target::Peer { space: requested } = Target::read(target) else {
+        return Err(End::close(Close::MissingSpace));
+    };
+    let nonce = fresh_nonce().ok_or(End::close(Close::InternalError))?;
+    let space = space_to_ask(&requested);
+    let mut read_key = None;
+    if !shared.hide_read_key
+        && let ReadPolicy::Private { read_key: key } =
+            hold(peer, deadline, router.lookup(space)).await?
+    {
+        read_key = Some(key);
+    }
+    let challenge = write_challenge(&shared.identity.did, &nonce, read_key.as_ref());
+    peer.socket.queue_text(challenge);
+
+    // Steps 3 and 4.
+    let hello = match first_message(peer, shared.waits.hello).await? {
+        Incoming::Text(text) => read_hello(Frame::Text(&text)),
+        _ => Err(Close::ExpectedHello),
+    };
+
+    // Steps 5 and 6. The key may have changed since the challenge.
+    let claim = Claim {
+        hello: hello.map_err(End::close)?,
+        space: requested,
+        nonce,
+        answer: hold(peer, deadline, router.lookup(space)).await?,
+    };
+    let host = Arc::clone(&shared);
+    let verify = move || claim.check(&host.identity);
+    let verify = shared.checks.run(peer.place.is_pending(), verify);
+    let proof = drive(peer, verify, false, deadline).await?;
+    let proof = proof
+        .ok_or(End::close(Close::TryAgainLater))?
+        .ok_or(End::close(Close::InternalError))?
+        .map_err(End::close)?;
+
+    // The worker performs steps 7 to 9.
+    let address = shared.address_hasher.id(peer.place.address);
+    let mailbox = Arc::clone(&peer.place.mailbox);
+    let admission = router.admit(space, mailbox, |connection| ToWorker::Admit {
         connection,
         space,
         peer: proof.peer,
         read_key: proof.read_key,
-        address: peer.shared.number_of(peer.place.address),
-    };
-    let deadline = Instant::now() + waits.verdict;
-    if !say(peer, link, admit, deadline).await? {
-        return Err(End::close(Close::InternalError));
-    }
-    peer.worker_knows = true;
-    match until(peer, deadline, |peer| peer.place.mailbox.take_verdict()).await? {
-        Some(Verdict::Admitted) => {}
-        Some(Verdict::Refused(code)) => {
-            return Err(End::Close {
-                code,
-                after_output: false,
-            });
-        }
-        None => return Err(End::close(Close::InternalError)),
-    }
-    peer.place.admitted();
-    peer.socket.decoder.admitted(peer.shared.limits.message);
-    peer.socket.queue_text(proof.welcome);
-    Ok(())
-}
-
-/// Steps 1 to 6: what the peer proved, and the space it asked for.
-async fn prove<S>(
-    peer: &mut Peer<S>,
-    link: &LinkSender<ToWorker>,
-    target: &str,
-) -> Result<(ContentId, Proven), End>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    let waits = peer.shared.waits;
-    let node = peer.shared.identity.did;
-
-    // Steps 1 and 2.
-    let Target::Peer { space } = Target::read(target) else {
-        return Err(End::close(Close::MissingSpace));
-    };
-    let nonce = fresh_nonce().ok_or(End::close(Close::InternalError))?;
-    // An invalid space id is looked up like any other, so that it takes as long.
-    let asked = space_to_ask(&space);
-    let mut read_key = None;
-    if !peer.shared.hide_read_key {
-        let timeout = waits.door.min(READ_KEY_TIMEOUT);
-        if let Some(ReadPolicy::Private { read_key: key }) =
-            look_up(peer, link, asked, timeout).await?
-        {
-            read_key = Some(key);
-        }
-    }
-    let challenge = write_challenge(&node, &nonce, read_key.as_ref());
-    peer.socket.queue_text(challenge);
-
-    // Steps 3 and 4.
-    let message = first_message(peer, waits.hello).await?;
-    let hello = match &message {
-        Incoming::Text(text) => read_hello(Frame::Text(text)),
-        _ => Err(Close::ExpectedHello),
-    };
-    let hello = hello.map_err(End::close)?;
-    drop(message);
-
-    // Steps 5 and 6. The key may have changed since the challenge.
-    let answer = look_up(peer, link, asked, waits.door).await?;
-    let answer = answer.unwrap_or_else(|| {
-        tracing::error!("the worker did not say what a proof is judged against");
-        ReadPolicy::NotHosted
+        address,
     });
-    let claim = Claim {
-        hello,
-        space,
-        nonce,
-        answer,
-    };
-    let proof = check(peer, claim).await?;
-    Ok((asked, proof))
-}
-
-/// Asks the worker for a space's read policy. `None` on timeout or if the link is down.
-async fn look_up<S>(
-    peer: &mut Peer<S>,
-    link: &LinkSender<ToWorker>,
-    space: ContentId,
-    timeout: Duration,
-) -> Result<Option<ReadPolicy>, End>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    let ask = peer.place.connection.0;
-    let deadline = Instant::now() + timeout;
-    if !say(
-        peer,
-        link,
-        ToWorker::Lookup {
-            request: ask,
-            space,
-        },
-        deadline,
-    )
-    .await?
-    {
-        return Ok(None);
+    let admission = hold(peer, deadline, admission).await?;
+    if admission.is_ok() {
+        peer.place.clear_pending();
+        peer.socket.decoder.admitted(shared.limits.message);
+        peer.socket.queue_text(proof.welcome);
+        peer.place.mailbox.open();
     }
-    until(peer, deadline, |peer| peer.place.mailbox.take_door()).await
+    Ok(admission)
 }
 
-/// The first whole message; [`Close::NoHello`] if none comes in time.
-async fn first_message<S>(peer: &mut Peer<S>, wait: Duration) -> Result<Incoming, End>
+/// The first complete message, or [`Close::NoHello`] after `timeout`.
+async fn first_message<S>(peer: &mut Peer<S>, timeout: Duration) -> Result<Incoming, End>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let deadline = Instant::now() + wait;
+    let deadline = Instant::now() + timeout;
     loop {
         if let Turn::Message(message) = peer.turn(true, 0, None, Some(deadline)).await? {
             return Ok(message);
@@ -170,80 +133,70 @@ where
     }
 }
 
-/// Waits, without reading, until `ready` gives something or the time is over.
-async fn until<S, T>(
+/// Awaits a worker's reply, or fails with [`Close::TryAgainLater`] at `deadline`.
+async fn hold<S, T>(
     peer: &mut Peer<S>,
     deadline: Instant,
-    mut ready: impl FnMut(&mut Peer<S>) -> Option<T>,
+    reply: impl Future<Output = T>,
+) -> Result<T, End>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let mut reply = pin!(reply);
+    let held_at = deadline.min(Instant::now() + HELD_AFTER);
+    if let Some(value) = drive(peer, &mut reply, false, held_at).await? {
+        return Ok(value);
+    }
+    // Held handshakes accumulate during a failover, and must not displace those of healthy shards.
+    peer.place.clear_pending();
+    let _gauge = GaugeGuard::new(peer.shared.metrics.held_handshakes.clone());
+    // Reading detects a device that gave up. Admitting it later would replace its newer socket.
+    let value = drive(peer, reply, true, deadline).await?;
+    value.ok_or(End::close(Close::TryAgainLater))
+}
+
+/// Services the socket while awaiting `future`; `None` at `deadline`. With `may_read`, reads up to
+/// the next data message and saves it for later.
+async fn drive<S, T>(
+    peer: &mut Peer<S>,
+    future: impl Future<Output = T>,
+    may_read: bool,
+    deadline: Instant,
 ) -> Result<Option<T>, End>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    loop {
-        if let Some(value) = ready(peer) {
-            return Ok(Some(value));
-        }
-        if Instant::now() >= deadline {
-            return Ok(None);
-        }
-        peer.turn(false, 0, None, Some(deadline)).await?;
-    }
-}
-
-/// Says `message` to the worker, once there is room. Whether that was in time, and the
-/// link was there.
-async fn say<S>(
-    peer: &mut Peer<S>,
-    link: &LinkSender<ToWorker>,
-    message: ToWorker,
-    deadline: Instant,
-) -> Result<bool, End>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    loop {
-        match peer.turn(false, 0, Some(link), Some(deadline)).await? {
-            Turn::Slot(slot) => {
-                slot.send(message);
-                return Ok(true);
+    let mut future = pin!(future);
+    while Instant::now() < deadline {
+        let reading = may_read && peer.early_message.is_none();
+        let event = tokio::select! {
+            biased;
+            value = &mut future => return Ok(Some(value)),
+            event = peer.turn(reading, 0, None, Some(deadline)) => event,
+        };
+        match event {
+            Ok(Turn::Message(message)) => peer.early_message = Some(message),
+            Ok(_) => {}
+            // The worker admitted the socket and closed it at once. The welcome is still due.
+            Err(
+                end @ End::Close {
+                    after_output: true, ..
+                },
+            ) => {
+                return unconstrained(future).now_or_never().map(Some).ok_or(end);
             }
-            Turn::LinkDown => return Ok(false),
-            Turn::Message(_) | Turn::Woken => {}
-        }
-        if Instant::now() >= deadline {
-            return Ok(false);
+            Err(end) => return Err(end),
         }
     }
+    Ok(None)
 }
 
-/// Checks the claim in the pool, while the socket's pings go on.
-async fn check<S>(peer: &mut Peer<S>, claim: Claim) -> Result<Proven, End>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    let shared = Arc::clone(&peer.shared);
-    let host = Arc::clone(&shared);
-    let mut checking = pin!(shared.checks.run(move || claim.check(&host.identity)));
-    loop {
-        tokio::select! {
-            proven = &mut checking => {
-                // `None`: the check could not run.
-                let proven = proven.unwrap_or(Err(Close::InternalError));
-                return proven.map_err(End::close);
-            }
-            turn = peer.turn(false, 0, None, None) => { turn?; }
-        }
-    }
-}
-
-/// What `minca_host_handshakes_total` calls a handshake that ended so.
-pub(crate) fn result_of(end: Option<End>, worker_knew: bool) -> &'static str {
+/// The `result` label of `minca_host_handshakes_total` for a failed handshake.
+fn result_label(end: End) -> &'static str {
     let code = match end {
-        None => return "admitted",
-        Some(End::ByPeer(_) | End::Ended(Why::Left)) => return "left",
-        Some(End::Ended(_)) => return "failed",
-        Some(End::Close { .. }) if worker_knew => return "by_worker",
-        Some(End::Close { code, .. }) => code,
+        End::ByPeer(_) | End::Ended(Why::Left) => return "left",
+        End::Ended(_) => return "failed",
+        End::Close { code, .. } => code,
     };
     let results = [
         (Close::MissingSpace, "no_space"),
@@ -254,6 +207,7 @@ pub(crate) fn result_of(end: Option<End>, worker_knew: bool) -> &'static str {
         (Close::Framing, "framing"),
         (Close::NotUtf8, "framing"),
         (Close::ShuttingDown, "shutdown"),
+        (Close::TryAgainLater, "unavailable"),
     ];
     let result = results.into_iter().find(|(close, _)| close.code() == code);
     result.map_or("failed", |(_, result)| result)

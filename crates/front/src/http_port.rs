@@ -67,6 +67,8 @@ struct Connection {
     shared: Arc<Shared>,
     router: Router,
     from: SocketAddr,
+    /// Whether the connection was accepted before shutdown began, and so may still upgrade.
+    predates_shutdown: bool,
     outcome: Mutex<Outcome>,
 }
 
@@ -121,6 +123,7 @@ where
         shared: Arc::clone(&shared),
         router,
         from,
+        predates_shutdown: shared.phase() == Phase::Serving,
         outcome: Mutex::default(),
     });
     let service = service_fn({
@@ -133,14 +136,19 @@ where
         .max_header_size(MAX_HEAD)
         .max_buf_size(2 * MAX_HEAD)
         .serve_connection(TokioIo::new(io), service);
-    // One that comes while the front-end shuts down is still told so.
-    let drains_on_the_way = shared.phase() < Phase::Draining;
+    let shutdown = async {
+        shared.reached(Phase::Draining).await;
+        // A new connection's first request is probably in flight.
+        if !connection.outcome().answered {
+            shared.shutdown_grace_elapsed().await;
+        }
+    };
     let patience = shared.waits.http;
     let ended = tokio::select! {
         ended = poll_fn(|cx| conn.poll_without_shutdown(cx)) => Some(ended),
         () = async {
             tokio::select! {
-                () = shared.reached(Phase::Draining), if drains_on_the_way => {}
+                () = shutdown => {}
                 () = tokio::time::sleep(patience) => {}
             }
         } => {
@@ -242,7 +250,6 @@ impl Connection {
                 return response;
             }
         };
-        let unready = shared.phase() != Phase::Serving;
         let full = [
             ("message_memory", shared.memory.is_full()),
             ("signature_queue", shared.checks.is_full()),
@@ -252,7 +259,7 @@ impl Connection {
                 shared.metrics.limit_took_effect(limit);
             }
         }
-        if unready || full.iter().any(|(_, is_full)| *is_full) {
+        if !self.predates_shutdown || full.iter().any(|(_, is_full)| *is_full) {
             return self.no_place(NoPlace::Full);
         }
         let address = self.client_address(&request.headers);

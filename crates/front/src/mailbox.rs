@@ -4,7 +4,7 @@
 //! a worker that sends beyond them loses the connection.
 
 use bytes::Bytes;
-use link::{MAX_MESSAGE_BYTES, OUTBOUND_WINDOW, ReadPolicy};
+use link::{MAX_MESSAGE_BYTES, OUTBOUND_WINDOW};
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
@@ -20,13 +20,6 @@ pub(crate) enum Order {
     Drop,
 }
 
-/// The worker's answer to an `Admit`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    Admitted,
-    Refused(u16),
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
     inner: Mutex<Inner>,
@@ -35,8 +28,8 @@ pub(crate) struct Mailbox {
 
 #[derive(Debug, Default)]
 struct Inner {
-    door: Option<ReadPolicy>,
-    verdict: Option<Verdict>,
+    is_open: bool,
+    is_detached: bool,
     order: Option<Order>,
     /// Bytes of the peer's messages the worker is done with.
     returned: usize,
@@ -63,22 +56,23 @@ impl Mailbox {
         self.changed.notified().await;
     }
 
-    pub(crate) fn answer_door(&self, door: ReadPolicy) {
-        self.lock().door = Some(door);
+    /// Releases the worker's messages, which must not overtake the welcome.
+    pub(crate) fn open(&self) {
+        self.lock().is_open = true;
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.lock().is_open
+    }
+
+    /// Stops forwarding to the worker, and starts the grace period for its remaining output.
+    pub(crate) fn detach(&self) {
+        self.lock().is_detached = true;
         self.changed.notify_one();
     }
 
-    pub(crate) fn take_door(&self) -> Option<ReadPolicy> {
-        self.lock().door.take()
-    }
-
-    pub(crate) fn decide(&self, verdict: Verdict) {
-        self.lock().verdict = Some(verdict);
-        self.changed.notify_one();
-    }
-
-    pub(crate) fn take_verdict(&self) -> Option<Verdict> {
-        self.lock().verdict.take()
+    pub(crate) fn is_detached(&self) -> bool {
+        self.lock().is_detached
     }
 
     /// The first order stands, but for a later [`Order::Drop`]: a close may take long.
@@ -147,6 +141,9 @@ impl Mailbox {
 
     pub(crate) fn next_outgoing(&self) -> Option<Bytes> {
         let mut inner = self.lock();
+        if !inner.is_open {
+            return None;
+        }
         let message = inner.outgoing.pop_front();
         inner.priority = inner.priority.saturating_sub(1);
         if inner.outgoing.is_empty() && inner.outgoing.capacity() > KEPT_SLOTS {

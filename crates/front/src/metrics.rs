@@ -32,6 +32,12 @@ pub struct FrontMetrics {
     pub closes: IntCounterVec,
     /// `minca_host_message_memory_bytes`: messages in memory, in and out.
     pub message_memory: IntGauge,
+    /// `minca_host_held_handshakes`: handshakes that have waited over a second for a worker.
+    pub held_handshakes: IntGauge,
+    /// `minca_host_worker_sessions`: open link sessions to workers.
+    pub link_sessions: IntGauge,
+    /// `minca_host_worker_session_failures_total{reason}`: `connect` or `lost`.
+    pub link_failures: IntCounterVec,
     pub(crate) bytes_in: IntCounter,
     pub(crate) bytes_out: IntCounter,
 }
@@ -49,11 +55,11 @@ impl FrontMetrics {
             &["state"],
         )?;
         registry.register(Box::new(sockets.clone()))?;
-        let message_memory = IntGauge::new(
-            "minca_host_message_memory_bytes",
-            "Messages in memory, in and out.",
-        )?;
-        registry.register(Box::new(message_memory.clone()))?;
+        let gauge = |name: &str, help: &str| {
+            let gauge = IntGauge::new(name, help)?;
+            registry.register(Box::new(gauge.clone()))?;
+            Ok::<_, prometheus::Error>(gauge)
+        };
         let http_seconds = HistogramVec::new(
             HistogramOpts::new(
                 "minca_host_http_seconds",
@@ -98,7 +104,23 @@ impl FrontMetrics {
                 "Sockets by how they were closed.",
                 &["code"],
             )?,
-            message_memory,
+            message_memory: gauge(
+                "minca_host_message_memory_bytes",
+                "Bytes of buffered inbound and outbound messages.",
+            )?,
+            held_handshakes: gauge(
+                "minca_host_held_handshakes",
+                "Handshakes that have waited over a second for a worker.",
+            )?,
+            link_sessions: gauge(
+                "minca_host_worker_sessions",
+                "Open link sessions from this front-end to workers.",
+            )?,
+            link_failures: counter(
+                "minca_host_worker_session_failures_total",
+                "Failed connection attempts and lost sessions to workers that own shards.",
+                &["reason"],
+            )?,
         })
     }
 
@@ -116,17 +138,22 @@ impl FrontMetrics {
     }
 
     /// A gauge of sockets in `state`, counted down when the guard goes.
-    pub(crate) fn socket_in(&self, state: &str) -> SocketState {
-        let gauge = self.sockets.with_label_values(&[state]);
-        gauge.inc();
-        SocketState(gauge)
+    pub(crate) fn socket_in(&self, state: &str) -> GaugeGuard {
+        GaugeGuard::new(self.sockets.with_label_values(&[state]))
     }
 }
 
-/// One socket in one state.
-pub(crate) struct SocketState(IntGauge);
+/// Adds one to a gauge until dropped.
+pub(crate) struct GaugeGuard(IntGauge);
 
-impl Drop for SocketState {
+impl GaugeGuard {
+    pub(crate) fn new(gauge: IntGauge) -> Self {
+        gauge.inc();
+        Self(gauge)
+    }
+}
+
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.dec();
     }

@@ -120,8 +120,8 @@ pub(crate) struct Peer<S> {
     pub(crate) shared: Arc<Shared>,
     pub(crate) place: Place,
     pub(crate) socket: Socket<S>,
-    /// Whether the worker was told of the connection, and has to hear when it is gone.
-    pub(crate) worker_knows: bool,
+    /// A message read while the handshake was held. The next read returns it.
+    pub(crate) early_message: Option<Incoming>,
     /// Bytes of the worker's messages that were written since it was last told.
     pub(crate) room: usize,
     heartbeat: Heartbeat,
@@ -141,7 +141,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         let limits = &shared.limits;
         Self {
             socket: Socket::new(io, unread, limits.handshake_message),
-            worker_knows: false,
+            early_message: None,
             room: 0,
             heartbeat: Heartbeat::new(now, shared.waits.ping),
             arrival: None,
@@ -265,6 +265,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
 
     /// Decodes what was read, up to one message. Control frames are seen to here.
     fn decode(&mut self, now: Instant) -> Result<Decoded, End> {
+        if let Some(message) = self.early_message.take() {
+            return Ok(Decoded::Message(message));
+        }
         let Some(incoming) = self.socket.next_incoming()? else {
             self.note_arrival(now);
             return Ok(Decoded::Nothing);
@@ -431,9 +434,15 @@ mod tests {
         let (link, worker) = link::pair();
         let identity = HostIdentity::of(SigningKey::from_scalar(&[1; 32]).unwrap());
         let metrics = FrontMetrics::register(&prometheus::Registry::new()).unwrap();
-        let shared = Arc::new(Shared::new(config, identity, link.split().0, metrics));
+        let shared = Arc::new(Shared::new(
+            config,
+            identity,
+            Arc::new(crate::SingleWorker::new(link)),
+            metrics,
+        ));
         let address = AddressKey::of([192, 0, 2, 1].into());
         let place = shared.places.take(address, Instant::now()).unwrap();
+        place.mailbox.open();
         (Peer::new(shared, place, io, Vec::new()), worker)
     }
 

@@ -45,6 +45,8 @@ struct AddressUse {
     open: usize,
     unadmitted: usize,
     new: Bucket,
+    /// Sockets that the host closed for its own reasons. As many new ones skip the handshake limits.
+    redials: usize,
 }
 
 /// A socket's place, until it goes.
@@ -54,7 +56,7 @@ pub(crate) struct Place {
     pub(crate) connection: ConnectionId,
     pub(crate) address: AddressKey,
     pub(crate) mailbox: Arc<Mailbox>,
-    admitted: bool,
+    is_pending: bool,
 }
 
 /// Below so many addresses none is looked for to forget.
@@ -102,10 +104,14 @@ impl Places {
             .or_insert_with(|| AddressUse {
                 open: 0,
                 unadmitted: 0,
+                redials: 0,
                 new: Bucket::full(limits.new_per_address, now),
             });
+        let is_redial = of_address.redials > 0;
         let over = if of_address.open >= limits.sockets_per_address {
             Some("sockets_per_address")
+        } else if is_redial {
+            None
         } else if of_address.unadmitted >= limits.unadmitted_per_address {
             Some("unadmitted_per_address")
         } else if !of_address.new.try_take(limits.new_per_address, now) {
@@ -118,13 +124,16 @@ impl Places {
             return Err(NoPlace::Address);
         }
         of_address.open += 1;
-        of_address.unadmitted += 1;
+        of_address.redials -= usize::from(is_redial);
+        of_address.unadmitted += usize::from(!is_redial);
         inner.last += 1;
         let connection = ConnectionId(inner.last);
         let mailbox = Arc::new(Mailbox::default());
         let of_socket = (address, Arc::clone(&mailbox));
         inner.connections.insert(connection, of_socket);
-        inner.unadmitted.insert(connection, Arc::clone(&mailbox));
+        if !is_redial {
+            inner.unadmitted.insert(connection, Arc::clone(&mailbox));
+        }
         if inner.unadmitted.len() > limits.unadmitted
             && let Some((_, oldest)) = inner.unadmitted.pop_first()
         {
@@ -136,32 +145,26 @@ impl Places {
             connection,
             address,
             mailbox,
-            admitted: false,
+            is_pending: !is_redial,
         })
     }
 
-    /// The mailbox of an open connection.
-    pub(crate) fn mailbox(&self, connection: ConnectionId) -> Option<Arc<Mailbox>> {
-        let inner = self.lock();
-        let (_, mailbox) = inner.connections.get(&connection)?;
-        Some(Arc::clone(mailbox))
-    }
-
-    /// Gives every connection an order.
-    pub(crate) fn order_all(&self, order: Order) {
-        self.order(order, |_| true);
+    /// Closes every admitted socket with `1001`, after its queued output.
+    pub(crate) fn close_admitted(&self) {
+        let order = Order::CloseAfter(Close::ShuttingDown.code());
+        self.order(order, |_, mailbox| mailbox.is_open());
     }
 
     /// Closes the sockets of addresses that came to be suspended.
     pub(crate) fn close_suspended(&self) {
         let order = Order::CloseNow(Close::TryAgainLater.code());
-        self.order(order, |address| self.suspended.has(address));
+        self.order(order, |address, _| self.suspended.has(address));
     }
 
-    fn order(&self, order: Order, is_meant: impl Fn(AddressKey) -> bool) {
+    fn order(&self, order: Order, is_meant: impl Fn(AddressKey, &Mailbox) -> bool) {
         let inner = self.lock();
         let meant = inner.connections.values();
-        let meant = meant.filter(|(address, _)| is_meant(*address));
+        let meant = meant.filter(|(address, mailbox)| is_meant(*address, mailbox));
         let meant: Vec<_> = meant.map(|(_, mailbox)| Arc::clone(mailbox)).collect();
         drop(inner);
         for mailbox in meant {
@@ -183,9 +186,25 @@ impl Inner {
 }
 
 impl Place {
-    /// The socket is admitted: it no longer counts among those that aren't.
-    pub(crate) fn admitted(&mut self) {
-        self.admitted = true;
+    /// Whether the socket counts against the limits on pending handshakes.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.is_pending
+    }
+
+    /// Exempts the address's next socket from the handshake limits. A handover closes many
+    /// sockets behind one NAT at once, and they all redial within a second.
+    pub(crate) fn allow_redial(&self) {
+        if let Some(of_address) = self.places.lock().addresses.get_mut(&self.address) {
+            of_address.redials =
+                (of_address.redials + 1).min(self.places.limits.sockets_per_address);
+        }
+    }
+
+    /// Stops counting the socket as a pending handshake, because it is admitted or held.
+    pub(crate) fn clear_pending(&mut self) {
+        if !std::mem::take(&mut self.is_pending) {
+            return;
+        }
         let mut inner = self.places.lock();
         inner.unadmitted.remove(&self.connection);
         if let Some(of_address) = inner.addresses.get_mut(&self.address) {
@@ -201,7 +220,7 @@ impl Drop for Place {
         inner.unadmitted.remove(&self.connection);
         if let Some(of_address) = inner.addresses.get_mut(&self.address) {
             of_address.open -= 1;
-            of_address.unadmitted -= usize::from(!self.admitted);
+            of_address.unadmitted -= usize::from(self.is_pending);
         }
     }
 }
@@ -248,9 +267,9 @@ mod tests {
         let mut first = places.take(address(1), now).unwrap();
         let _second = places.take(address(1), now).unwrap();
         assert_eq!(places.take(address(1), now).unwrap_err(), NoPlace::Address);
-        first.admitted();
+        first.clear_pending();
         let mut third = places.take(address(1), now).unwrap();
-        third.admitted();
+        third.clear_pending();
         assert_eq!(places.take(address(1), now).unwrap_err(), NoPlace::Address);
         assert!(places.take(address(2), now).is_ok());
         drop(first);
@@ -280,7 +299,7 @@ mod tests {
         let places = places(|limits| limits.unadmitted = 2);
         let now = Instant::now();
         let mut first = places.take(address(1), now).unwrap();
-        first.admitted();
+        first.clear_pending();
         let second = places.take(address(1), now).unwrap();
         let third = places.take(address(1), now).unwrap();
         assert_eq!(second.mailbox.ordered(), None);

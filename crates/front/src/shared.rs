@@ -1,6 +1,6 @@
 //! What all tasks of a front-end share.
 
-use crate::address::AddressKey;
+use crate::address::AddressHasher;
 use crate::checks::SignatureChecks;
 use crate::config::{FrontConfig, HostIdentity, Limits, Waits};
 use crate::counted::PerAddress;
@@ -8,10 +8,8 @@ use crate::memory::MessageMemory;
 use crate::metrics::FrontMetrics;
 use crate::places::Places;
 use crate::proxy::TrustedProxy;
+use crate::routing::{Directory, Router};
 use crate::suspended::SuspendedAddresses;
-use link::LinkSender;
-use link::ToWorker;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
 
@@ -20,8 +18,6 @@ use tokio::sync::{Semaphore, watch};
 pub(crate) enum Phase {
     /// It takes sockets.
     Serving,
-    /// The link is down: whoever asks is told that nothing works here.
-    Cut,
     /// It shuts down: no upgrade is taken, sockets are being closed.
     Draining,
     /// What is left is ended.
@@ -35,7 +31,7 @@ pub(crate) struct Shared {
     pub(crate) suspended: SuspendedAddresses,
     pub(crate) hide_read_key: bool,
     pub(crate) identity: HostIdentity,
-    pub(crate) link: LinkSender<ToWorker>,
+    pub(crate) router: Arc<Router>,
     pub(crate) metrics: FrontMetrics,
     pub(crate) places: Arc<Places>,
     pub(crate) memory: Arc<MessageMemory>,
@@ -44,15 +40,14 @@ pub(crate) struct Shared {
     pub(crate) http_connections: Arc<Semaphore>,
     pub(crate) http_per_address: Arc<PerAddress>,
     pub(crate) phase: watch::Sender<Phase>,
-    /// Makes the numbers that stand for addresses at the worker.
-    address_numbers: RandomState,
+    pub(crate) address_hasher: AddressHasher,
 }
 
 impl Shared {
     pub(crate) fn new(
         config: &FrontConfig,
         identity: HostIdentity,
-        link: LinkSender<ToWorker>,
+        directory: Arc<dyn Directory>,
         metrics: FrontMetrics,
     ) -> Self {
         let limits = config.limits;
@@ -62,8 +57,9 @@ impl Shared {
             trusted_proxy: config.trusted_proxy.clone(),
             suspended: config.suspended.clone(),
             hide_read_key: config.hide_read_key,
+            address_hasher: AddressHasher::new(&identity.signing_key),
             identity,
-            link,
+            router: Arc::new(Router::new(directory, metrics.clone())),
             places: Arc::new(Places::new(
                 limits,
                 config.suspended.clone(),
@@ -74,14 +70,14 @@ impl Shared {
             http_connections: Arc::new(Semaphore::new(limits.http_connections)),
             http_per_address: Arc::default(),
             phase: watch::Sender::new(Phase::Serving),
-            address_numbers: RandomState::new(),
             metrics,
         }
     }
 
-    /// What stands for an address at the worker, for as long as this process runs.
-    pub(crate) fn number_of(&self, address: AddressKey) -> u64 {
-        self.address_numbers.hash_one(address)
+    /// Waits for shutdown, and then for the time that an accepted handshake has to finish.
+    pub(crate) async fn shutdown_grace_elapsed(&self) {
+        self.reached(Phase::Draining).await;
+        tokio::time::sleep(self.waits.grace.min(self.waits.drain / 2)).await;
     }
 
     pub(crate) fn phase(&self) -> Phase {

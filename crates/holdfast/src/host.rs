@@ -270,7 +270,7 @@ impl Host {
                 ..config.front()
             },
             identity,
-            front_end,
+            Arc::new(front::SingleWorker::new(front_end)),
             front_metrics,
         );
 
@@ -337,9 +337,6 @@ impl Host {
 
     /// Why it can't go on and is to be stopped, if so.
     pub fn broken(&self) -> Option<&'static str> {
-        if self.front.is_cut_off() {
-            return Some("front-end and worker lost each other");
-        }
         if self.front.has_failed() || self.worker.has_failed() || self.serving.is_finished() {
             return Some("a listener, router or committer task died; see the preceding error");
         }

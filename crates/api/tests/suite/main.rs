@@ -107,7 +107,13 @@ impl Host {
             address,
             store,
             service,
-            _front: Front::start(listeners, config, identity, front_end, metrics),
+            _front: Front::start(
+                listeners,
+                config,
+                identity,
+                Arc::new(front::SingleWorker::new(front_end)),
+                metrics,
+            ),
             _link: Box::new(worker_end),
             folder,
         }

@@ -197,35 +197,23 @@ async fn the_worker_may_refuse_with_a_code_of_its_own() {
 }
 
 #[tokio::test]
-async fn a_worker_that_does_not_answer_before_the_proof_is_a_refusal_like_any() {
-    let habits = Habits {
-        answers: false,
-        ..Habits::default()
-    };
-    let host = Host::with(
-        |config| config.waits.door = Duration::from_millis(100),
-        habits,
-    )
-    .await;
-    let mut client = host.dial(&public_space().to_string()).await;
-    client.say_hello(&public_space().to_string(), 2, None).await;
-    assert_eq!(client.closed().await, Some(4003));
-}
-
-#[tokio::test]
-async fn a_worker_that_does_not_admit_in_time_is_a_failure_of_the_host() {
-    let habits = Habits {
-        admits: Admits::Silently,
-        ..Habits::default()
-    };
-    let host = Host::with(
-        |config| config.waits.verdict = Duration::from_millis(100),
-        habits,
-    )
-    .await;
-    let mut client = host.dial(&public_space().to_string()).await;
-    client.say_hello(&public_space().to_string(), 2, None).await;
-    assert_eq!(client.closed().await, Some(1011));
+async fn an_unanswered_lookup_or_admission_closes_1013() {
+    for answers in [false, true] {
+        let habits = Habits {
+            admits: Admits::Silently,
+            answers,
+            ..Habits::default()
+        };
+        let configure = |config: &mut front::FrontConfig| {
+            config.waits.hold = Duration::from_millis(200);
+            config.hide_read_key = true;
+        };
+        let host = Host::with(configure, habits).await;
+        let mut client = host.dial(&public_space().to_string()).await;
+        client.say_hello(&public_space().to_string(), 2, None).await;
+        assert_eq!(client.closed().await, Some(1013));
+        assert_eq!(host.handshakes("unavailable"), 1);
+    }
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 #[tokio::test]
 async fn shutting_down_closes_every_socket_1001_after_what_waits() {
-    let mut host = Host::start(|_| {}).await;
+    let mut host = Host::start(|config| config.waits.grace = Duration::from_millis(50)).await;
     let (mut admitted, connection) = host.admitted(2).await;
     let mut unadmitted = host.dial(&public_space().to_string()).await;
     unadmitted.challenge().await;
@@ -67,19 +67,24 @@ async fn what_does_not_end_in_time_is_ended() {
 }
 
 #[tokio::test]
-async fn when_the_link_drops_every_socket_is_closed_and_none_is_taken() {
-    let mut host = Host::start(|_| {}).await;
+async fn connections_accepted_before_shutdown_are_welcomed_and_then_closed() {
+    let mut host = Host::start(|config| {
+        config.waits.grace = PATIENCE;
+        config.waits.drain = 2 * PATIENCE;
+    })
+    .await;
+    let space = public_space();
+    let connected = TcpStream::connect(host.address).await.unwrap();
+    let upgraded = host.dial(&space.to_string()).await;
     let (mut admitted, _) = host.admitted(2).await;
-    let mut unadmitted = host.dial(&public_space().to_string()).await;
-    unadmitted.challenge().await;
-    host.worker.dies();
-    assert_eq!(admitted.closed().await, Some(1011));
-    // No proof was given here, so it is the refusal like any.
-    assert_eq!(unadmitted.closed().await, Some(4003));
-    assert!(host.handle.is_cut_off());
-    let answer = plain(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
-    assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
-    timeout(PATIENCE, host.handle.shutdown()).await.unwrap();
+    let shutdown = tokio::spawn(host.handle.shutdown());
+    assert_eq!(admitted.closed().await, Some(1001));
+    let request = upgrade_request(&format!("/peer?space={space}"));
+    for mut client in [upgraded, Client::over(connected, &request).await] {
+        client.log_in(&space, 3, None).await;
+        assert_eq!(client.closed().await, Some(1001));
+    }
+    timeout(PATIENCE, shutdown).await.unwrap().unwrap();
 }
 
 #[tokio::test]

@@ -11,4 +11,5 @@ mod handshake;
 mod http;
 mod lifecycle;
 mod limits;
+mod routing;
 mod support;

@@ -3,8 +3,12 @@
 
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, clippy::expect_used)]
 
+pub mod cluster;
+
 use bytes::Bytes;
-use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity, tcp};
+use front::{
+    Directory, Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity, SingleWorker, tcp,
+};
 use link::LinkSender;
 use link::{ConnectionId, ReadPolicy, ToFront, ToWorker, WorkerEnd};
 use minca_record::base64url;
@@ -12,6 +16,7 @@ use minca_record::content_id::ContentId;
 use minca_record::signing::SigningKey;
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -78,6 +83,7 @@ impl Default for Habits {
 pub struct Worker {
     pub says: LinkSender<ToFront>,
     pub heard: mpsc::Receiver<ToWorker>,
+    gate: Arc<tokio::sync::Mutex<()>>,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -95,8 +101,11 @@ impl Worker {
                 },
             ),
         ]);
+        let gate = Arc::new(tokio::sync::Mutex::new(()));
+        let task_gate = Arc::clone(&gate);
         let task = tokio::spawn(async move {
             while let Some(message) = hears.recv().await {
+                drop(task_gate.lock().await);
                 let answer = match &message {
                     ToWorker::Lookup {
                         request: ask,
@@ -124,12 +133,17 @@ impl Worker {
                     _ => None,
                 };
                 if let Some(answer) = answer {
-                    sender.send(answer).await.unwrap();
+                    let _ = sender.send(answer).await;
                 }
                 tell.send(message).await.unwrap();
             }
         });
-        Self { says, heard, task }
+        Self {
+            says,
+            heard,
+            gate,
+            task,
+        }
     }
 
     /// What the front-end says next.
@@ -181,10 +195,29 @@ impl Worker {
         self.says.send(message).await.unwrap();
     }
 
+    /// Stops reading the link until the guard is dropped.
+    pub async fn freeze(&self) -> tokio::sync::OwnedMutexGuard<()> {
+        Arc::clone(&self.gate).lock_owned().await
+    }
+
     /// Goes away, and the link with it.
     pub fn dies(self) {
         self.task.abort();
     }
+}
+
+async fn start_front(
+    change: impl FnOnce(&mut FrontConfig),
+    directory: Arc<dyn Directory>,
+) -> (SocketAddr, FrontHandle, FrontMetrics) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let mut config = FrontConfig::default();
+    change(&mut config);
+    let metrics = FrontMetrics::register(&prometheus::Registry::new()).unwrap();
+    let (listeners, identity) = (vec![tcp(listener)], HostIdentity::of(key(1)));
+    let handle = Front::start(listeners, config, identity, directory, metrics.clone());
+    (address, handle, metrics)
 }
 
 pub struct Host {
@@ -201,21 +234,10 @@ impl Host {
     }
 
     pub async fn with(change: impl FnOnce(&mut FrontConfig), habits: Habits) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let mut config = FrontConfig::default();
-        change(&mut config);
         let (front, worker) = link::pair();
-        let metrics = FrontMetrics::register(&prometheus::Registry::new()).unwrap();
-        let identity = HostIdentity::of(key(1));
-        let node = identity.did.to_string();
-        let handle = Front::start(
-            vec![tcp(listener)],
-            config,
-            identity,
-            front,
-            metrics.clone(),
-        );
+        let (address, handle, metrics) =
+            start_front(change, Arc::new(SingleWorker::new(front))).await;
+        let node = key(1).did().to_string();
         Self {
             address,
             handle,
@@ -350,7 +372,10 @@ impl Client {
     }
 
     async fn ask(address: SocketAddr, request: &str) -> Self {
-        let mut stream = TcpStream::connect(address).await.unwrap();
+        Self::over(TcpStream::connect(address).await.unwrap(), request).await
+    }
+
+    pub async fn over(mut stream: TcpStream, request: &str) -> Self {
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut client = Self {
             stream,

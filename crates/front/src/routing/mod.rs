@@ -1,0 +1,9 @@
+//! Routes each socket to the worker that owns its space's shard.
+
+mod directory;
+mod router;
+mod session;
+
+pub use directory::{ConnectError, Directory, SingleWorker, WorkerRef};
+pub(crate) use router::Router;
+pub(crate) use session::Route;

@@ -1,0 +1,217 @@
+//! Keeps one session per worker, and retries handshake requests until the owner answers.
+
+use super::session::{Route, Session};
+use super::{Directory, WorkerRef};
+use crate::mailbox::Mailbox;
+use crate::metrics::{FrontMetrics, GaugeGuard};
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+use link::{ConnectionId, FrontEnd, ReadPolicy, ToFront, ToWorker};
+use minca_record::content_id::ContentId;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const MIN_BACKOFF: Duration = Duration::from_millis(25);
+/// Jitter adds up to the same again.
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(250);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) struct Router {
+    directory: Arc<dyn Directory>,
+    /// One entry per running [`Self::maintain_session`]; `None` while it is disconnected.
+    sessions: Mutex<HashMap<WorkerRef, Option<Arc<Session>>>>,
+    /// Wakes waiting requests when the map changes or a session opens.
+    retry: watch::Sender<()>,
+    refresh: Notify,
+    stop: CancellationToken,
+    metrics: FrontMetrics,
+}
+
+impl Router {
+    pub(crate) fn new(directory: Arc<dyn Directory>, metrics: FrontMetrics) -> Self {
+        Self {
+            directory,
+            sessions: Mutex::default(),
+            retry: watch::Sender::new(()),
+            refresh: Notify::new(),
+            stop: CancellationToken::new(),
+            metrics,
+        }
+    }
+
+    /// Follows the shard map forever. Dropping the future ends all sessions.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let _stop = self.stop.clone().drop_guard();
+        let follow_map = async {
+            let mut changes = self.directory.changes();
+            changes.mark_changed();
+            while changes.changed().await.is_ok() {
+                let sessions = self.sessions.lock().clone();
+                for (worker, session) in sessions {
+                    if let Some(session) = session {
+                        session.detach(|space| self.has_moved(space, &worker));
+                    }
+                }
+                self.retry.send_replace(());
+            }
+        };
+        let coalesce_refreshes = async {
+            while !self.stop.is_cancelled() {
+                self.refresh.notified().await;
+                self.directory.request_refresh();
+                sleep(MIN_REFRESH_INTERVAL).await;
+            }
+        };
+        futures::future::join(follow_map, coalesce_refreshes).await;
+    }
+
+    /// An unowned shard has not moved: its lease may be renewed after a database outage, and no
+    /// other worker can change its spaces meanwhile.
+    fn has_moved(&self, space: &ContentId, worker: &WorkerRef) -> bool {
+        let owner = self.directory.owner(space);
+        owner.is_some_and(|owner| owner != *worker)
+    }
+
+    /// The space's read policy, never [`ReadPolicy::Unavailable`]. Retries until dropped.
+    pub(crate) async fn lookup(self: &Arc<Self>, space: ContentId) -> ReadPolicy {
+        let message = |ConnectionId(request)| ToWorker::Lookup { request, space };
+        self.request(space, None, message, |reply, _| match reply {
+            ToFront::ReadPolicy { policy, .. } if policy != ReadPolicy::Unavailable => Some(policy),
+            _ => None,
+        })
+        .await
+    }
+
+    /// Sends an `Admit` and returns the route, or the close code of a refusal. Retries until dropped.
+    pub(crate) async fn admit(
+        self: &Arc<Self>,
+        space: ContentId,
+        mailbox: Arc<Mailbox>,
+        message: impl Fn(ConnectionId) -> ToWorker,
+    ) -> Result<Route, u16> {
+        self.request(space, Some(mailbox), message, |reply, route| match reply {
+            ToFront::Admitted { .. } => Some(Ok(route)),
+            ToFront::Refused { code, .. } | ToFront::Close { code, .. } => Some(Err(code)),
+            _ => None,
+        })
+        .await
+    }
+
+    /// Sends `message` to the space's current owner until `accept` returns a value.
+    async fn request<T>(
+        self: &Arc<Self>,
+        space: ContentId,
+        mailbox: Option<Arc<Mailbox>>,
+        message: impl Fn(ConnectionId) -> ToWorker,
+        accept: impl Fn(ToFront, Route) -> Option<T>,
+    ) -> T {
+        let mut delays = backoff();
+        loop {
+            let mut retry = self.retry.subscribe();
+            let attempt = async {
+                let worker = self.directory.owner(&space)?;
+                let (mut route, reply) = self.session(&worker)?.register(space, mailbox.clone())?;
+                // `run` may have handled a move just before the route was registered.
+                if self.has_moved(&space, &worker) {
+                    return None;
+                }
+                let reply = route.request(message(route.id()), reply).await?;
+                accept(reply, route)
+            };
+            if let Some(value) = attempt.await {
+                return value;
+            }
+            self.refresh.notify_one();
+            let _ = timeout(delays.next().unwrap_or(MAX_BACKOFF), retry.changed()).await;
+        }
+    }
+
+    /// The worker's session, if it is connected. The first call starts connecting.
+    fn session(self: &Arc<Self>, worker: &WorkerRef) -> Option<Arc<Session>> {
+        let mut sessions = self.sessions.lock();
+        let session = sessions.entry(worker.clone()).or_insert_with(|| {
+            let task = Arc::clone(self).maintain_session(worker.clone());
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
+            None
+        });
+        session.clone()
+    }
+
+    /// Connects and reconnects for as long as the worker owns shards.
+    async fn maintain_session(self: Arc<Self>, worker: WorkerRef) {
+        let (id, address) = (worker.id(), worker.address());
+        let failures = &self.metrics.link_failures;
+        let mut delays = backoff();
+        let mut has_warned = false;
+        while self.directory.has_shards(&worker) {
+            let link = timeout(CONNECT_TIMEOUT, self.directory.connect(&worker)).await;
+            match link.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(link) => {
+                    let started = Instant::now();
+                    self.serve(&worker, link).await;
+                    if !self.directory.has_shards(&worker) {
+                        break;
+                    }
+                    failures.with_label_values(&["lost"]).inc();
+                    tracing::warn!(
+                        worker = id,
+                        address,
+                        "lost the link to a worker; reconnecting"
+                    );
+                    if started.elapsed() > MAX_BACKOFF {
+                        (delays, has_warned) = (backoff(), false);
+                    }
+                }
+                Err(error) => {
+                    failures.with_label_values(&["connect"]).inc();
+                    if !std::mem::replace(&mut has_warned, true) {
+                        tracing::warn!(worker = id, address, %error, "cannot connect to a worker; retrying");
+                    }
+                }
+            }
+            self.refresh.notify_one();
+            sleep(delays.next().unwrap_or(MAX_BACKOFF)).await;
+        }
+        self.sessions.lock().remove(&worker);
+    }
+
+    /// Dispatches the worker's messages until the link ends or is no longer needed.
+    async fn serve(&self, worker: &WorkerRef, link: FrontEnd) {
+        let _gauge = GaugeGuard::new(self.metrics.link_sessions.clone());
+        let (sender, mut receiver) = link.split();
+        let session = Arc::new(Session::new(sender));
+        self.sessions
+            .lock()
+            .insert(worker.clone(), Some(Arc::clone(&session)));
+        self.retry.send_replace(());
+        tokio::select! {
+            () = async {
+                while let Some(message) = receiver.recv().await {
+                    session.dispatch(message);
+                }
+            } => {}
+            () = async {
+                while !session.is_idle() || self.directory.has_shards(worker) {
+                    sleep(IDLE_CHECK_INTERVAL).await;
+                }
+            } => {}
+        }
+        self.sessions.lock().insert(worker.clone(), None);
+        session.close();
+    }
+}
+
+fn backoff() -> ExponentialBackoff {
+    ExponentialBuilder::new()
+        .with_min_delay(MIN_BACKOFF)
+        .with_max_delay(MAX_BACKOFF)
+        .with_jitter()
+        .without_max_times()
+        .build()
+}

@@ -1,0 +1,190 @@
+//! One link session and the sockets routed over it. Dispatching never waits for a socket.
+
+use crate::mailbox::{Mailbox, Order};
+use link::{ConnectionId, LinkSender, ToFront, ToWorker, TrySendError};
+use minca_record::content_id::ContentId;
+use minca_sync::close::Close;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+pub(super) struct Session {
+    link: LinkSender<ToWorker>,
+    table: Mutex<RouteTable>,
+}
+
+#[derive(Default)]
+struct RouteTable {
+    last_id: u64,
+    is_closed: bool,
+    /// Requests awaiting a reply. Removing one makes its handshake retry.
+    pending: HashMap<ConnectionId, PendingRequest>,
+    admitted: HashMap<ConnectionId, (ContentId, Arc<Mailbox>)>,
+}
+
+struct PendingRequest {
+    space: ContentId,
+    /// `None` for a lookup.
+    mailbox: Option<Arc<Mailbox>>,
+    reply: oneshot::Sender<ToFront>,
+}
+
+/// An entry in a session's route table, removed on drop. Every attempt has its own id, so a late
+/// reply to an abandoned attempt cannot reach the socket.
+pub(crate) struct Route {
+    session: Arc<Session>,
+    id: ConnectionId,
+    /// Every `Admit` must be followed by one `Closed`.
+    has_sent_admit: bool,
+}
+
+impl Session {
+    pub(super) fn new(link: LinkSender<ToWorker>) -> Self {
+        Self {
+            link,
+            table: Mutex::default(),
+        }
+    }
+
+    /// Adds a pending request, unless the session has ended.
+    pub(super) fn register(
+        self: Arc<Self>,
+        space: ContentId,
+        mailbox: Option<Arc<Mailbox>>,
+    ) -> Option<(Route, oneshot::Receiver<ToFront>)> {
+        let mut table = self.table.lock();
+        if table.is_closed {
+            return None;
+        }
+        table.last_id += 1;
+        let id = ConnectionId(table.last_id);
+        let (reply, receiver) = oneshot::channel();
+        let request = PendingRequest {
+            space,
+            mailbox,
+            reply,
+        };
+        table.pending.insert(id, request);
+        drop(table);
+        let route = Route {
+            session: self,
+            id,
+            has_sent_admit: false,
+        };
+        Some((route, receiver))
+    }
+
+    pub(super) fn dispatch(&self, message: ToFront) {
+        let id = match &message {
+            ToFront::ReadPolicy { request, .. } => ConnectionId(*request),
+            ToFront::Admitted { connection }
+            | ToFront::Refused { connection, .. }
+            | ToFront::NotOwner { connection }
+            | ToFront::Send { connection, .. }
+            | ToFront::SendPriority { connection, .. }
+            | ToFront::Credit { connection, .. }
+            | ToFront::Throttled { connection, .. }
+            | ToFront::Close { connection, .. } => *connection,
+        };
+        let mut table = self.table.lock();
+        if let Some((_, mailbox)) = table.admitted.get(&id) {
+            deliver(mailbox, message);
+        } else if let Some(request) = table.pending.remove(&id) {
+            if let (ToFront::Admitted { .. }, Some(mailbox)) = (&message, request.mailbox) {
+                table.admitted.insert(id, (request.space, mailbox));
+            }
+            let _ = request.reply.send(message);
+        }
+    }
+
+    /// Retries the requests and detaches the sockets of spaces that now have another owner.
+    pub(super) fn detach(&self, has_moved: impl Fn(&ContentId) -> bool) {
+        let mut table = self.table.lock();
+        table
+            .pending
+            .retain(|_, request| !has_moved(&request.space));
+        for (space, mailbox) in table.admitted.values() {
+            if has_moved(space) {
+                mailbox.detach();
+            }
+        }
+    }
+
+    /// Retries all requests, and closes all sockets after their queued output.
+    pub(super) fn close(&self) {
+        let mut table = self.table.lock();
+        table.is_closed = true;
+        table.pending.clear();
+        for (_, mailbox) in table.admitted.values() {
+            mailbox.order(Order::CloseAfter(Close::InternalError.code()));
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.table.lock().admitted.is_empty()
+    }
+}
+
+fn deliver(mailbox: &Mailbox, message: ToFront) {
+    let has_priority = matches!(message, ToFront::SendPriority { .. });
+    match message {
+        ToFront::Send { bytes, .. } | ToFront::SendPriority { bytes, .. } => {
+            if !mailbox.send(bytes, has_priority) {
+                tracing::error!("the worker sent more than a connection's window");
+                mailbox.order(Order::CloseNow(Close::InternalError.code()));
+            }
+        }
+        ToFront::Credit { bytes, .. } => mailbox.give_back(bytes as usize),
+        ToFront::Throttled { is_throttled, .. } => mailbox.hold_up(is_throttled),
+        ToFront::Close { code, .. } => mailbox.order(Order::CloseAfter(code)),
+        ToFront::ReadPolicy { .. }
+        | ToFront::Admitted { .. }
+        | ToFront::Refused { .. }
+        | ToFront::NotOwner { .. } => {}
+    }
+}
+
+impl Route {
+    /// The socket's id on this session.
+    pub(crate) fn id(&self) -> ConnectionId {
+        self.id
+    }
+
+    pub(crate) fn link(&self) -> &LinkSender<ToWorker> {
+        &self.session.link
+    }
+
+    /// Sends `message` and awaits the reply. `None` if the session ends or the shard moves first.
+    pub(super) async fn request(
+        &mut self,
+        message: ToWorker,
+        mut reply: oneshot::Receiver<ToFront>,
+    ) -> Option<ToFront> {
+        let slot = tokio::select! {
+            slot = self.session.link.reserve() => slot.ok()?,
+            _ = &mut reply => return None,
+        };
+        self.has_sent_admit = matches!(message, ToWorker::Admit { .. });
+        slot.send(message);
+        reply.await.ok()
+    }
+}
+
+impl Drop for Route {
+    fn drop(&mut self) {
+        let connection = self.id;
+        let mut table = self.session.table.lock();
+        table.pending.remove(&connection);
+        table.admitted.remove(&connection);
+        drop(table);
+        if self.has_sent_admit
+            && let Err(TrySendError::Full(closed)) =
+                self.link().try_send(ToWorker::Closed { connection })
+        {
+            // These tasks are bounded: new admissions queue behind them.
+            let link = self.link().clone();
+            tokio::spawn(async move { link.send(closed).await });
+        }
+    }
+}
