@@ -7,7 +7,7 @@ pub mod access_case;
 pub mod did;
 // Private to its crate, and of all code what strangers reach first.
 #[allow(dead_code, unused_imports, reason = "only its reading half is fuzzed")]
-#[path = "../../crates/front/src/frame/mod.rs"]
+#[path = "../../crates/front/src/websocket/frame/mod.rs"]
 mod frame;
 pub mod handshake;
 pub mod history;

@@ -3,7 +3,7 @@
 //!
 //! The first byte says in which state of a socket they come and how they are cut.
 
-use crate::frame::{Decoder, FrameFault, Incoming};
+use crate::frame::{Decoder, FrameError, Incoming};
 
 /// Small enough to be met.
 const LIMIT: usize = 600;
@@ -12,8 +12,8 @@ const LIMIT: usize = 600;
 #[derive(Debug, PartialEq)]
 struct Taken {
     incoming: Vec<Incoming>,
-    fault: Option<FrameFault>,
-    is_amid: bool,
+    fault: Option<FrameError>,
+    is_partial: bool,
 }
 
 /// One run.
@@ -60,13 +60,13 @@ fn take(state: u8, stream: &[u8], piece: usize) -> Taken {
                 Err(found) => fault = Some(found),
             }
             assert!(used > before || fault.is_some());
-            assert!(decoder.kept() <= LIMIT);
+            assert!(decoder.buffered_bytes() <= LIMIT);
         }
     }
-    let is_amid = fault.is_none() && decoder.is_amid();
+    let is_partial = fault.is_none() && decoder.is_partial();
     Taken {
         incoming,
         fault,
-        is_amid,
+        is_partial,
     }
 }

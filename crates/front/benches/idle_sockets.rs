@@ -1,7 +1,7 @@
-//! What an idle admitted socket costs a front-end, in resident memory: at most 25 KiB.
+//! Resident memory per idle admitted socket. The limit is 25 KiB.
 //!
-//! `cargo bench -p front --bench idle_sockets [SOCKETS]`. The clients are another process
-//! of this program, so that what is measured is the front-end's alone.
+//! `cargo bench -p front --bench idle_sockets [SOCKETS]`. Clients run in a child process, so only
+//! the front-end is measured.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
@@ -14,7 +14,7 @@ use support::{BINARY, Client, FIN, Host, public_space};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-const BAR_KIB: f64 = 25.0;
+const MAX_KIB: f64 = 25.0;
 
 #[tokio::main]
 async fn main() {
@@ -37,9 +37,9 @@ async fn measure(sockets: usize) {
     })
     .await;
     let (_, nothing) = tokio::sync::mpsc::channel(1);
-    let mut heard = std::mem::replace(&mut host.worker.heard, nothing);
-    tokio::spawn(async move { while heard.recv().await.is_some() {} });
-    // Threads and caches are there before it counts.
+    let mut received = std::mem::replace(&mut host.worker.received, nothing);
+    tokio::spawn(async move { while received.recv().await.is_some() {} });
+    // Warm up threads and caches.
     drop(clients(&host, 50).await);
     tokio::time::sleep(Duration::from_secs(1)).await;
     let before = resident_kib();
@@ -48,11 +48,11 @@ async fn measure(sockets: usize) {
     assert_eq!(host.sockets("open") as usize, sockets);
     let each = (resident_kib() - before) / sockets as f64;
     drop(held);
-    println!("idle admitted socket: {each:.1} KiB of {sockets} sockets (bar {BAR_KIB} KiB)");
-    assert!(each <= BAR_KIB, "over the bar");
+    println!("idle admitted socket: {each:.1} KiB of {sockets} sockets (bar {MAX_KIB} KiB)");
+    assert!(each <= MAX_KIB, "over the bar");
 }
 
-/// Another process with this many sockets admitted and idle, each after a message.
+/// Spawns a process whose sockets each send one message and then idle.
 async fn clients(host: &Host, sockets: usize) -> Child {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["clients", &host.address.to_string(), &sockets.to_string()])

@@ -1,23 +1,23 @@
-//! What an operator may change, with the defaults of 04 §7.
+//! Front-end configuration, with the defaults of 04 §7.
 
-use crate::proxy::TrustedProxy;
-use crate::rate::Rate;
-use crate::suspended::SuspendedAddresses;
+use crate::http::proxy::TrustedProxy;
+use crate::limits::rate::Rate;
+use crate::limits::suspended::SuspendedAddresses;
 use minca_record::did::Did;
 use minca_record::signing::SigningKey;
 use std::time::Duration;
 
-/// The host's own key: what the challenge names and the welcome is signed with (04 §2).
+/// The host key, which the challenge names and which signs the welcome (04 §2).
 #[derive(Clone, Debug)]
 pub struct HostIdentity {
-    /// The node's DID.
+    /// The host's DID.
     pub did: Did,
-    /// The key it names.
+    /// The DID's private key.
     pub signing_key: SigningKey,
 }
 
 impl HostIdentity {
-    /// The identity of a key.
+    /// Derives the DID from the key.
     pub fn of(signing_key: SigningKey) -> Self {
         Self {
             did: signing_key.did(),
@@ -26,76 +26,75 @@ impl HostIdentity {
     }
 }
 
-/// How a front-end treats its sockets. `default()` is 04 §7's tables.
+/// A front-end's settings.
 #[derive(Clone, Debug, Default)]
 pub struct FrontConfig {
-    /// Paths besides `/health` and `/peer`, each answered by its own handler. The router
-    /// has no fallback of its own; a request has the client's [`AddressKey`](crate::AddressKey) in
-    /// its extensions, and a response may carry a [`RouteLabel`](crate::RouteLabel).
+    /// Routes besides `/health` and `/peer`, without a fallback. Requests carry the client's
+    /// [`AddressKey`](crate::AddressKey) as an extension, and responses may carry a
+    /// [`RouteLabel`](crate::RouteLabel).
     pub extra_routes: Option<axum::Router>,
-    /// The proxy in front, if there is one.
+    /// The reverse proxies in front of the host, if any.
     pub trusted_proxy: Option<TrustedProxy>,
-    /// Addresses that are treated as one that is over its limits.
+    /// Addresses whose requests get `429`.
     pub suspended: SuspendedAddresses,
     /// Omits `readKey` from the challenge (04 §5.3).
     pub hide_read_key: bool,
-    /// What sockets may cost.
+    /// Resource limits.
     pub limits: Limits,
-    /// What sockets may wait for.
+    /// Timeouts and intervals.
     pub waits: Waits,
 }
 
-/// How much of anything there may be.
+/// Resource limits of one front-end.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Connections that speak plain HTTP or haven't asked for anything yet; one more gets `503`.
+    /// Maximum connections that have not upgraded to WebSocket. Further ones get `503`.
     pub http_connections: usize,
-    /// The same per address, with `429`. Behind a trusted proxy it limits each client's
-    /// concurrent requests instead.
+    /// Maximum HTTP connections per address; further ones get `429`. Behind a trusted proxy it
+    /// limits each client's concurrent requests instead.
     pub http_connections_per_address: usize,
-    /// Open sockets, all; over it upgrades get `503`.
+    /// Maximum open sockets. Further upgrades get `503`.
     pub sockets: usize,
-    /// Sockets not yet admitted, all; over it the oldest of them is closed `4008`.
+    /// Maximum pending handshakes; above it the oldest is closed with `4008`. Held handshakes and
+    /// redials after a handover are not counted.
     pub unadmitted: usize,
-    /// Open sockets of one address; over it upgrades get `429`.
+    /// Maximum open sockets per address. Further upgrades get `429`.
     pub sockets_per_address: usize,
-    /// Sockets not yet admitted of one address; over it upgrades get `429`.
+    /// Maximum pending handshakes per address. Further upgrades get `429`.
     pub unadmitted_per_address: usize,
-    /// New sockets of one address; over it upgrades get `429`.
+    /// Rate limit on upgrades per address, enforced with `429`.
     pub new_per_address: Rate,
-    /// Bytes read from one socket; over it the socket is not read.
+    /// Rate limit on bytes per socket, enforced by backpressure.
     pub read_bytes: Rate,
-    /// Messages and control frames read from one socket; over it the socket is not read.
+    /// Rate limit on messages and control frames per socket, enforced by backpressure.
     pub read_messages: Rate,
-    /// The largest message before admission; a bigger one closes `1009`.
+    /// Maximum message size in bytes before admission. A larger one closes with `1009`.
     pub handshake_message: usize,
-    /// The largest message after it; a bigger one closes `1009`. At most
-    /// [`link::MAX_MESSAGE_BYTES`].
+    /// Maximum message size in bytes after admission, at most [`link::MAX_MESSAGE_BYTES`]. A larger
+    /// one closes with `1009`.
     pub message: usize,
-    /// Bytes a peer has to take each second, in the long run, of what waits for it; see
+    /// Minimum sustained rate, in bytes per second, at which a peer must read its output. See
     /// [`Waits::stalled`].
-    pub least_taken: u32,
-    /// All messages in memory, in and out. Over it sockets are not read, upgrades get
-    /// `503`, and sockets are ended for what their peers don't finish or don't take: first
-    /// those of the address that keeps most so.
+    pub min_send_rate: u32,
+    /// Budget in bytes for buffered messages. Above it, reading pauses, upgrades get `503`, and the
+    /// address with the most incomplete or unread messages loses sockets.
     pub message_memory: usize,
-    /// The same for the sockets of one address, which lose one of their own; an eighth of it.
+    /// Budget in bytes for one address's buffered messages.
     pub message_memory_per_address: usize,
-    /// Handshakes whose signatures are checked at once.
+    /// Maximum concurrent signature verifications.
     pub signature_threads: usize,
-    /// Handshakes that may wait for that; over it upgrades get `503`.
+    /// Maximum pending handshakes queued for verification. Further upgrades get `503`.
     pub signature_queue: usize,
 }
 
-/// How long anything may take.
+/// Timeouts and intervals of a front-end.
 #[derive(Clone, Copy, Debug)]
 pub struct Waits {
-    /// For a request's headers; then `408`.
+    /// Timeout for a request's headers; then `408`.
     pub headers: Duration,
-    /// For a connection to go on speaking HTTP; then it finishes the request it is at, and
-    /// after as long again it is ended.
+    /// Maximum age of an HTTP connection. A request in progress gets the same time again to finish.
     pub http: Duration,
-    /// For the hello, from the challenge on; then `4008`.
+    /// Timeout for the hello, from the challenge; then `4008`.
     pub hello: Duration,
     /// How long a handshake may wait for the space's owner, from the upgrade; then `1013`. Must
     /// exceed a lease, so that a handshake outlasts a failover.
@@ -103,20 +102,19 @@ pub struct Waits {
     /// How long work in flight may finish before a `1001`: the previous owner's output after a
     /// shard moves, and accepted handshakes at shutdown.
     pub grace: Duration,
-    /// Between two pings.
+    /// Interval between pings.
     pub ping: Duration,
-    /// For one message to be whole, and a second more for each 64 KiB that came; then the
-    /// connection is ended.
+    /// Timeout for receiving one message, extended by one second per 64 KiB received; then the
+    /// socket is dropped.
     pub arrival: Duration,
-    /// For a peer to take what waits. What it takes gives back a second for each
-    /// [`Limits::least_taken`] bytes, up to all of this time; without any left the connection
-    /// is ended.
+    /// Timeout for a peer to read its output; then the socket is dropped. Every
+    /// [`Limits::min_send_rate`] bytes read restore one second, up to the full timeout.
     pub stalled: Duration,
-    /// For the other side's close.
+    /// Timeout for the peer's close frame.
     pub close: Duration,
-    /// For everything to end when shutting down.
+    /// Timeout for a graceful shutdown.
     pub drain: Duration,
-    /// What `Retry-After` says with `503` and `429`.
+    /// The `Retry-After` of `503` and `429` responses.
     pub retry_after: Duration,
 }
 
@@ -144,7 +142,7 @@ impl Default for Limits {
             },
             handshake_message: 65_536,
             message: link::MAX_MESSAGE_BYTES,
-            least_taken: 4096,
+            min_send_rate: 4096,
             message_memory: 1 << 30,
             message_memory_per_address: 128 << 20,
             signature_threads: 2,

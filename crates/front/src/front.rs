@@ -1,33 +1,28 @@
 //! Starting and stopping a front-end.
 
-use crate::address::AddressKey;
 use crate::config::{FrontConfig, HostIdentity};
-use crate::http_port::{Upgrade, routes, speak};
-use crate::listener::Rejector;
-use crate::mailbox::Order;
+use crate::connection;
+use crate::http::listener::Rejector;
+use crate::http::server::{routes, serve_http};
+use crate::limits::address::AddressKey;
 use crate::metrics::FrontMetrics;
-use crate::peer::{End, Peer};
-use crate::routing::{Directory, Route};
+use crate::routing::Directory;
 use crate::shared::{Phase, Shared};
-use crate::{closing, handshake, open};
 use axum::Router;
 use axum::serve::Listener;
 use http::StatusCode;
-use link::ToWorker;
-use minca_sync::close::Close;
 use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
-/// The front-end itself; see [`Front::start`].
+/// The entry point; see [`Front::start`].
 pub struct Front;
 
-/// A front-end that runs. Dropping it ends everything at once.
+/// A running front-end. Dropping it aborts all connections.
 pub struct FrontHandle {
     shared: Arc<Shared>,
     connections: TaskTracker,
@@ -37,12 +32,11 @@ pub struct FrontHandle {
 }
 
 impl Front {
-    /// Serves the listeners' connections, over `link`, until shut down or dropped. Called
-    /// within a tokio runtime.
+    /// Serves the listeners, routing sockets through `directory`, until shut down or dropped.
     ///
     /// # Panics
     ///
-    /// If `config.extra_routes` has a fallback or a route of the front-end's own.
+    /// Outside a tokio runtime, or if `config.extra_routes` has a fallback or a built-in route.
     pub fn start<L>(
         listeners: Vec<L>,
         config: FrontConfig,
@@ -83,19 +77,18 @@ impl Front {
 }
 
 impl FrontHandle {
-    /// Shuts down (04 §7.4): `/health` says so, no upgrade is taken, every socket is
-    /// closed `1001` once what waits for it has gone out, and what is left after
-    /// [`Waits::drain`](crate::Waits::drain) is ended.
+    /// Shuts down gracefully (04 §7.4). `/health` and upgrades on new connections get `503`, and
+    /// sockets close with `1001` after their queued output.
     ///
-    /// The link goes down after that: by then the worker has heard of every connection
-    /// that it is gone.
+    /// Accepted handshakes have [`Waits::grace`](crate::Waits::grace) to finish. Connections that
+    /// remain after [`Waits::drain`](crate::Waits::drain) are aborted. Link sessions end last.
     pub async fn shutdown(mut self) {
         self.shared.enter(Phase::Draining);
-        self.shared.places.close_admitted();
+        self.shared.sockets.close_admitted();
         self.connections.close();
         let drain = self.shared.waits.drain;
         if timeout(drain, self.connections.wait()).await.is_err() {
-            self.shared.enter(Phase::Over);
+            self.shared.enter(Phase::Stopped);
             self.connections.wait().await;
         }
         for accepting in self.accepting.drain(..) {
@@ -103,7 +96,7 @@ impl FrontHandle {
         }
     }
 
-    /// Whether a listener, or the task that enforces address suspensions, has died.
+    /// Whether a listener or background task has died.
     pub fn has_failed(&self) -> bool {
         self.routing.is_finished()
             || self.suspending.is_finished()
@@ -113,7 +106,7 @@ impl FrontHandle {
 
 impl Drop for FrontHandle {
     fn drop(&mut self) {
-        self.shared.enter(Phase::Over);
+        self.shared.enter(Phase::Stopped);
         for accepting in &self.accepting {
             accepting.abort();
         }
@@ -122,10 +115,10 @@ impl Drop for FrontHandle {
     }
 }
 
-/// Closes the sockets of addresses that come to be suspended.
+/// Closes the sockets of newly suspended addresses.
 async fn close_suspended(shared: Arc<Shared>, mut changes: watch::Receiver<HashSet<AddressKey>>) {
     while changes.changed().await.is_ok() {
-        shared.places.close_suspended();
+        shared.sockets.close_suspended();
     }
 }
 
@@ -137,7 +130,7 @@ where
     loop {
         let (io, from) = listener.accept().await;
         let Ok(permit) = Arc::clone(&shared.http_connections).try_acquire_owned() else {
-            shared.metrics.limit_took_effect("http_connections");
+            shared.metrics.record_limit("http_connections");
             rejector.reject(io, StatusCode::SERVICE_UNAVAILABLE).await;
             continue;
         };
@@ -145,90 +138,30 @@ where
             .trusted_proxy
             .as_ref()
             .is_some_and(|proxy| proxy.trusts(from.ip()));
-        let most = match is_proxy {
+        let max = match is_proxy {
             true => usize::MAX,
             false => shared.limits.http_connections_per_address,
         };
         let address = AddressKey::of(from.ip());
-        let Some(counted) = shared.http_per_address.take(address, most) else {
+        let Some(address_permit) = shared.http_per_address.try_acquire(address, max) else {
             let limit = "http_connections_per_address";
-            shared.metrics.limit_took_effect(limit);
+            shared.metrics.record_limit(limit);
             rejector.reject(io, StatusCode::TOO_MANY_REQUESTS).await;
             continue;
         };
         let shared = Arc::clone(&shared);
         let router = router.clone();
         connections.spawn(async move {
-            // Boxed, so that what HTTP needs is gone once the socket is a WebSocket.
-            let speaking = Box::pin(speak(io, from, Arc::clone(&shared), router));
+            // Boxed, so that the HTTP state is freed after the upgrade.
+            let serving = Box::pin(serve_http(io, from, Arc::clone(&shared), router));
             let upgrade = tokio::select! {
-                upgrade = speaking => upgrade,
-                () = shared.reached(Phase::Over) => None,
+                upgrade = serving => upgrade,
+                () = shared.reached(Phase::Stopped) => None,
             };
-            drop((permit, counted));
+            drop((permit, address_permit));
             if let Some(upgrade) = upgrade {
-                serve(upgrade, shared).await;
+                connection::serve(upgrade, shared).await;
             }
         });
     }
-}
-
-/// One socket, from the `101` to its end.
-async fn serve<S>(upgrade: Upgrade<S>, shared: Arc<Shared>)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    let mut peer = Peer::new(
-        Arc::clone(&shared),
-        upgrade.place,
-        upgrade.io,
-        upgrade.unread,
-    );
-    tokio::select! {
-        () = live(&mut peer, upgrade.target) => {}
-        () = shared.reached(Phase::Over) => {}
-    }
-}
-
-async fn live<S>(peer: &mut Peer<S>, target: String)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    // The route lives until the socket is closed, which is when the worker is told.
-    let route = Box::pin(handshake::run(peer, target)).await;
-    let end = match &route {
-        Ok(route) => serve_admitted(peer, route).await,
-        Err(end) => *end,
-    };
-    tracing::debug!(?end, "closing a socket");
-    let _gauge = peer.shared.metrics.socket_in("closing");
-    // Memory pressure can evict the socket before its output is written.
-    let mailbox = Arc::clone(&peer.place.mailbox);
-    tokio::select! {
-        () = Box::pin(closing::close(peer, end)) => {}
-        () = mailbox.dropped() => {}
-    }
-}
-
-async fn serve_admitted<S>(peer: &mut Peer<S>, route: &Route) -> End
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    let _gauge = peer.shared.metrics.socket_in("open");
-    if peer.shared.phase() >= Phase::Draining {
-        // The welcome still goes out, which resets the client's redial backoff.
-        peer.place
-            .mailbox
-            .order(Order::CloseAfter(Close::ShuttingDown.code()));
-    }
-    let end = open::carry(peer, route).await;
-    let is = |close: Close| matches!(end, End::Close { code, .. } if code == close.code());
-    if is(Close::ShuttingDown) || is(Close::InternalError) {
-        peer.place.allow_redial();
-    } else if is(Close::TooBig) {
-        let connection = route.id();
-        let report = route.link().send(ToWorker::Oversized { connection });
-        let _ = Box::pin(timeout(peer.shared.waits.grace, report)).await;
-    }
-    end
 }

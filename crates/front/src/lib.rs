@@ -1,50 +1,30 @@
-//! Sockets: upgrade, handshake, framing, byte and rate counting, heartbeats, drain.
+//! The front-end: HTTP, WebSockets, the handshake, connection limits and routing.
 //!
-//! A front-end takes connections, speaks part 04 with them and carries messages between
-//! them and a worker, over a [`link`]. It holds nothing of a space; it can go at any
-//! time, and devices dial again.
+//! A front-end implements part 04 of the protocol and relays each socket's messages over a [`link`]
+//! to the worker that owns its space, found through a [`Directory`]. It stores no space state, so
+//! it can stop at any time and devices redial.
 //!
-//! One task owns each connection, from its first byte to its last: first as HTTP, then,
-//! where that asked for `/peer`, as a WebSocket. Others reach it by its mailbox and never
-//! wait for it. What is decided by time or by counting is in small structs of their own
-//! that take the time as an argument.
+//! One task owns each connection, first as HTTP and then as a WebSocket. Other tasks reach it
+//! through its mailbox and never block on it. Timers and rate limiters take the time as an
+//! argument.
 
-mod address;
-mod arrival;
-mod checks;
-mod closing;
 mod config;
-mod cors;
-mod counted;
-mod door;
-mod frame;
+mod connection;
 mod front;
-mod handshake;
-mod heartbeat;
-mod http_port;
-mod listener;
-mod mailbox;
-mod memory;
+mod http;
+mod limits;
 mod metrics;
-mod open;
-mod peer;
-mod places;
-mod proxy;
-mod rate;
 mod routing;
 mod shared;
-mod socket;
-mod suspended;
-mod upgrade;
-mod uptake;
+mod websocket;
 
-pub use address::AddressKey;
-pub use config::{FrontConfig, HostIdentity, Limits, Waits};
-pub use front::{Front, FrontHandle};
-pub use http_port::RouteLabel;
-pub use listener::tcp;
-pub use metrics::FrontMetrics;
-pub use proxy::{ProxyRange, ProxyRangeError, TrustedProxy};
-pub use rate::Rate;
-pub use routing::{ConnectError, Directory, SingleWorker, WorkerRef};
-pub use suspended::SuspendedAddresses;
+pub use crate::config::{FrontConfig, HostIdentity, Limits, Waits};
+pub use crate::front::{Front, FrontHandle};
+pub use crate::http::listener::tcp;
+pub use crate::http::proxy::{ProxyRange, ProxyRangeError, TrustedProxy};
+pub use crate::http::server::RouteLabel;
+pub use crate::limits::address::AddressKey;
+pub use crate::limits::rate::Rate;
+pub use crate::limits::suspended::SuspendedAddresses;
+pub use crate::metrics::FrontMetrics;
+pub use crate::routing::{ConnectError, Directory, SingleWorker, WorkerRef};

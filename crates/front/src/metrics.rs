@@ -1,36 +1,35 @@
-//! What a front-end counts (08 §21). No label holds an id, a DID or an address.
+//! Front-end metrics (08 §21). No label contains an id, a DID or an address.
 
 use prometheus::{
     HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
 };
 use std::time::Duration;
 
-/// A front-end's metrics. Cheap to clone; clones count together.
+/// A front-end's metrics. Clones share their values.
 #[derive(Clone, Debug)]
 pub struct FrontMetrics {
-    /// `minca_host_sockets{state}`: `handshake` until admitted, then `open`, then
-    /// `closing` while a close waits for its answer.
+    /// `minca_host_sockets{state}`: `handshake`, `open` or `closing`.
     pub sockets: IntGaugeVec,
-    /// `minca_host_handshakes_total{result}`: `admitted`, or why not: `no_space`,
-    /// `no_hello`, `malformed`, `refused` (nobody may tell which proof failed, so neither
-    /// do we), `by_worker`, `too_big`, `framing`, `shutdown`, `left`, `failed`.
+    /// `minca_host_handshakes_total{result}`: `admitted`, `no_space`, `no_hello`, `malformed`,
+    /// `refused` (any invalid proof), `by_worker`, `too_big`, `framing`, `shutdown`, `unavailable`,
+    /// `left` or `failed`.
     pub handshakes: IntCounterVec,
-    /// `minca_host_limited_total{limit}`: a limit of 04 §7 that took effect.
+    /// `minca_host_limited_total{limit}`: times a limit of 04 §7 was enforced.
     pub limited: IntCounterVec,
-    /// `minca_host_http_requests_total{route,code}`: `health`, `peer`, `other`, or what a
-    /// response's [`RouteLabel`](crate::RouteLabel) says.
+    /// `minca_host_http_requests_total{route,code}`: `health`, `peer`, `other`, or the response's
+    /// [`RouteLabel`](crate::RouteLabel).
     pub http_requests: IntCounterVec,
-    /// `minca_host_http_seconds{route}`: from a request's headers to its answer's.
+    /// `minca_host_http_seconds{route}`: latency from request headers to response headers.
     pub http_seconds: HistogramVec,
     /// `minca_host_sync_bytes_total{way}`: bytes of binary messages, `in` and `out`.
     pub sync_bytes: IntCounterVec,
-    /// `minca_host_socket_messages_total{kind}`: what came after the handshake: `binary`,
-    /// `text` (ignored), `ping`, `pong`.
+    /// `minca_host_socket_messages_total{kind}`: received `binary`, `text` (ignored), `ping` and
+    /// `pong` messages.
     pub messages: IntCounterVec,
-    /// `minca_host_closes_total{code}`: sockets by the close code the host sent (`other`
-    /// for one 04 §4 doesn't name), `ended` without one, or `peer` where the peer closed.
+    /// `minca_host_closes_total{code}`: the close code sent (`other` if not in 04 §4), `ended` for
+    /// a dropped socket, or `peer` if the peer closed first.
     pub closes: IntCounterVec,
-    /// `minca_host_message_memory_bytes`: messages in memory, in and out.
+    /// `minca_host_message_memory_bytes`: buffered inbound and outbound messages.
     pub message_memory: IntGauge,
     /// `minca_host_held_handshakes`: handshakes that have waited over a second for a worker.
     pub held_handshakes: IntGauge,
@@ -43,7 +42,7 @@ pub struct FrontMetrics {
 }
 
 impl FrontMetrics {
-    /// Makes the metrics and registers them. Fails if one of their names is taken.
+    /// Creates and registers the metrics. Fails if a name is already registered.
     pub fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
         let counter = |name: &str, help: &str, labels: &[&str]| {
             let counter = IntCounterVec::new(Opts::new(name, help), labels)?;
@@ -63,7 +62,7 @@ impl FrontMetrics {
         let http_seconds = HistogramVec::new(
             HistogramOpts::new(
                 "minca_host_http_seconds",
-                "From a request's headers to its answer's.",
+                "Latency from request headers to response headers.",
             ),
             &["route"],
         )?;
@@ -77,7 +76,7 @@ impl FrontMetrics {
             sockets,
             handshakes: counter(
                 "minca_host_handshakes_total",
-                "Handshakes by how they ended.",
+                "Handshakes by result.",
                 &["result"],
             )?,
             limited: counter(
@@ -87,7 +86,7 @@ impl FrontMetrics {
             )?,
             http_requests: counter(
                 "minca_host_http_requests_total",
-                "HTTP requests, upgrades among them.",
+                "HTTP requests, including upgrades.",
                 &["route", "code"],
             )?,
             http_seconds,
@@ -96,7 +95,7 @@ impl FrontMetrics {
             sync_bytes,
             messages: counter(
                 "minca_host_socket_messages_total",
-                "What came on sockets after the handshake.",
+                "WebSocket messages received, by kind.",
                 &["kind"],
             )?,
             closes: counter(
@@ -124,20 +123,20 @@ impl FrontMetrics {
         })
     }
 
-    pub(crate) fn limit_took_effect(&self, limit: &str) {
+    pub(crate) fn record_limit(&self, limit: &str) {
         self.limited.with_label_values(&[limit]).inc();
     }
 
-    pub(crate) fn http_answer(&self, route: &str, status: http::StatusCode, took: Duration) {
+    pub(crate) fn record_response(&self, route: &str, status: http::StatusCode, latency: Duration) {
         self.http_requests
             .with_label_values(&[route, status.as_str()])
             .inc();
         self.http_seconds
             .with_label_values(&[route])
-            .observe(took.as_secs_f64());
+            .observe(latency.as_secs_f64());
     }
 
-    /// A gauge of sockets in `state`, counted down when the guard goes.
+    /// Counts a socket in `state` until the guard is dropped.
     pub(crate) fn socket_in(&self, state: &str) -> GaugeGuard {
         GaugeGuard::new(self.sockets.with_label_values(&[state]))
     }
@@ -167,7 +166,7 @@ mod tests {
     fn every_metric_registers_once() {
         let registry = Registry::new();
         let metrics = FrontMetrics::register(&registry).unwrap();
-        metrics.limit_took_effect("sockets");
+        metrics.record_limit("sockets");
         let open = metrics.socket_in("open");
         assert_eq!(metrics.sockets.with_label_values(&["open"]).get(), 1);
         drop(open);

@@ -1,27 +1,27 @@
-//! What all tasks of a front-end share.
+//! State shared by a front-end's tasks.
 
-use crate::address::AddressHasher;
-use crate::checks::SignatureChecks;
 use crate::config::{FrontConfig, HostIdentity, Limits, Waits};
-use crate::counted::PerAddress;
-use crate::memory::MessageMemory;
+use crate::connection::verifier::Verifier;
+use crate::http::proxy::TrustedProxy;
+use crate::limits::address::AddressHasher;
+use crate::limits::concurrency::AddressLimiter;
+use crate::limits::memory::MemoryBudget;
+use crate::limits::sockets::SocketRegistry;
+use crate::limits::suspended::SuspendedAddresses;
 use crate::metrics::FrontMetrics;
-use crate::places::Places;
-use crate::proxy::TrustedProxy;
 use crate::routing::{Directory, Router};
-use crate::suspended::SuspendedAddresses;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
 
-/// How far along a front-end is.
+/// A front-end's lifecycle phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
-    /// It takes sockets.
+    /// Accepting sockets.
     Serving,
-    /// It shuts down: no upgrade is taken, sockets are being closed.
+    /// Shutting down gracefully.
     Draining,
-    /// What is left is ended.
-    Over,
+    /// Aborting the remaining connections.
+    Stopped,
 }
 
 pub(crate) struct Shared {
@@ -33,12 +33,12 @@ pub(crate) struct Shared {
     pub(crate) identity: HostIdentity,
     pub(crate) router: Arc<Router>,
     pub(crate) metrics: FrontMetrics,
-    pub(crate) places: Arc<Places>,
-    pub(crate) memory: Arc<MessageMemory>,
-    pub(crate) checks: SignatureChecks,
-    /// One for each connection that speaks HTTP.
+    pub(crate) sockets: Arc<SocketRegistry>,
+    pub(crate) memory: Arc<MemoryBudget>,
+    pub(crate) verifier: Verifier,
+    /// One permit per HTTP connection.
     pub(crate) http_connections: Arc<Semaphore>,
-    pub(crate) http_per_address: Arc<PerAddress>,
+    pub(crate) http_per_address: Arc<AddressLimiter>,
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) address_hasher: AddressHasher,
 }
@@ -60,13 +60,13 @@ impl Shared {
             address_hasher: AddressHasher::new(&identity.signing_key),
             identity,
             router: Arc::new(Router::new(directory, metrics.clone())),
-            places: Arc::new(Places::new(
+            sockets: Arc::new(SocketRegistry::new(
                 limits,
                 config.suspended.clone(),
                 metrics.clone(),
             )),
-            memory: Arc::new(MessageMemory::new(&limits, metrics.clone())),
-            checks: SignatureChecks::new(limits.signature_threads, limits.signature_queue),
+            memory: Arc::new(MemoryBudget::new(&limits, metrics.clone())),
+            verifier: Verifier::new(limits.signature_threads, limits.signature_queue),
             http_connections: Arc::new(Semaphore::new(limits.http_connections)),
             http_per_address: Arc::default(),
             phase: watch::Sender::new(Phase::Serving),
@@ -84,7 +84,7 @@ impl Shared {
         *self.phase.borrow()
     }
 
-    /// Goes on to a later phase; never back.
+    /// Advances to `phase`, unless it has already passed.
     pub(crate) fn enter(&self, phase: Phase) {
         self.phase.send_if_modified(|now| {
             let later = phase > *now;
@@ -97,7 +97,7 @@ impl Shared {
 
     /// Waits until that phase, or a later one, has begun.
     pub(crate) async fn reached(&self, phase: Phase) {
-        // The sender is in here, so it can't be gone.
+        // Cannot fail, because `self` owns the sender.
         let _ = self.phase.subscribe().wait_for(|now| *now >= phase).await;
     }
 }

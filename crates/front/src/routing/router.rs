@@ -2,7 +2,7 @@
 
 use super::session::{Route, Session};
 use super::{Directory, WorkerRef};
-use crate::mailbox::Mailbox;
+use crate::connection::mailbox::Mailbox;
 use crate::metrics::{FrontMetrics, GaugeGuard};
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use link::{ConnectionId, FrontEnd, ReadPolicy, ToFront, ToWorker};

@@ -1,6 +1,6 @@
 //! One link session and the sockets routed over it. Dispatching never waits for a socket.
 
-use crate::mailbox::{Mailbox, Order};
+use crate::connection::mailbox::{CloseCommand, Mailbox};
 use link::{ConnectionId, LinkSender, ToFront, ToWorker, TrySendError};
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
@@ -117,7 +117,7 @@ impl Session {
         table.is_closed = true;
         table.pending.clear();
         for (_, mailbox) in table.admitted.values() {
-            mailbox.order(Order::CloseAfter(Close::InternalError.code()));
+            mailbox.close(CloseCommand::AfterOutput(Close::InternalError.code()));
         }
     }
 
@@ -132,12 +132,12 @@ fn deliver(mailbox: &Mailbox, message: ToFront) {
         ToFront::Send { bytes, .. } | ToFront::SendPriority { bytes, .. } => {
             if !mailbox.send(bytes, has_priority) {
                 tracing::error!("the worker sent more than a connection's window");
-                mailbox.order(Order::CloseNow(Close::InternalError.code()));
+                mailbox.close(CloseCommand::Immediate(Close::InternalError.code()));
             }
         }
-        ToFront::Credit { bytes, .. } => mailbox.give_back(bytes as usize),
-        ToFront::Throttled { is_throttled, .. } => mailbox.hold_up(is_throttled),
-        ToFront::Close { code, .. } => mailbox.order(Order::CloseAfter(code)),
+        ToFront::Credit { bytes, .. } => mailbox.add_credit(bytes as usize),
+        ToFront::Throttled { is_throttled, .. } => mailbox.set_throttled(is_throttled),
+        ToFront::Close { code, .. } => mailbox.close(CloseCommand::AfterOutput(code)),
         ToFront::ReadPolicy { .. }
         | ToFront::Admitted { .. }
         | ToFront::Refused { .. }

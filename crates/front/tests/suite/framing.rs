@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 const MAX_MESSAGE: usize = 16_777_216;
 
 #[tokio::test]
-async fn binary_messages_go_both_ways_and_the_worker_hears_what_was_taken() {
+async fn binary_messages_are_relayed_and_credited() {
     let mut host = Host::start(|_| {}).await;
     let (mut client, connection) = host.admitted(2).await;
     client.send(FIN | BINARY, b"to the host").await;
@@ -27,18 +27,18 @@ async fn binary_messages_go_both_ways_and_the_worker_hears_what_was_taken() {
         3_000_000,
     ] {
         let message = vec![size as u8; size];
-        host.worker.sends(connection, message.clone()).await;
+        host.worker.send(connection, message.clone()).await;
         assert_eq!(client.read_binary().await, message);
         kept_back += size;
         if kept_back >= CREDIT_BATCH {
-            let room = host
+            let credit = host
                 .worker
-                .hears_of(|message| match message {
+                .recv_matching(|message| match message {
                     ToWorker::Credit { bytes, .. } => Some(*bytes),
                     _ => None,
                 })
                 .await;
-            assert_eq!(room as usize, std::mem::take(&mut kept_back));
+            assert_eq!(credit as usize, std::mem::take(&mut kept_back));
         }
     }
     assert_eq!(host.metrics.sync_bytes.with_label_values(&["in"]).get(), 11);
@@ -59,7 +59,7 @@ async fn text_after_the_handshake_is_ignored_and_counted() {
 }
 
 #[tokio::test]
-async fn a_ping_is_answered_with_what_it_carried() {
+async fn a_pong_echoes_the_ping_payload() {
     let mut host = Host::start(|_| {}).await;
     let (mut client, _) = host.admitted(2).await;
     client.send(FIN | PING, &[9; 125]).await;
@@ -85,7 +85,7 @@ async fn one_message_in_4096_fragments_with_pings_between_is_one_message() {
 }
 
 #[tokio::test]
-async fn bytes_that_come_one_by_one_make_the_same_message() {
+async fn a_message_sent_byte_by_byte_is_reassembled() {
     let mut host = Host::start(|_| {}).await;
     let (mut client, _) = host.admitted(2).await;
     client.stream.set_nodelay(true).unwrap();
@@ -99,7 +99,7 @@ async fn bytes_that_come_one_by_one_make_the_same_message() {
 }
 
 #[tokio::test]
-async fn sixteen_mib_are_taken() {
+async fn sixteen_mib_are_accepted() {
     let mut host = Host::start(|_| {}).await;
     let (mut client, _) = host.admitted(2).await;
     let message = vec![5; MAX_MESSAGE];
@@ -108,7 +108,7 @@ async fn sixteen_mib_are_taken() {
 }
 
 #[tokio::test]
-async fn one_byte_over_sixteen_mib_is_refused_before_it_is_kept() {
+async fn one_byte_over_sixteen_mib_is_refused_before_buffering() {
     let mut host = Host::start(|_| {}).await;
     // As one frame: its header is enough.
     let (mut client, _) = host.admitted(2).await;
@@ -117,9 +117,9 @@ async fn one_byte_over_sixteen_mib_is_refused_before_it_is_kept() {
         .await;
     assert_eq!(client.closed().await, Some(1009));
     host.worker
-        .hears_of(|message| matches!(message, link::ToWorker::Oversized { .. }).then_some(()))
+        .recv_matching(|message| matches!(message, link::ToWorker::Oversized { .. }).then_some(()))
         .await;
-    // As fragments: the sum counts, when the header that goes over comes.
+    // As fragments: refused at the header that takes the sum over the limit.
     let (mut client, _) = host.admitted(3).await;
     client.send(BINARY, &vec![0; MAX_MESSAGE]).await;
     client.send_raw(&frame_head(0, 1)).await;
@@ -190,39 +190,39 @@ async fn text_that_is_not_utf8_closes_1007() {
 }
 
 #[tokio::test]
-async fn a_peers_close_is_answered_with_its_code_and_the_worker_hears() {
+async fn a_peer_close_is_echoed_and_reported_to_the_worker() {
     let mut host = Host::start(|_| {}).await;
     let (mut client, connection) = host.admitted(2).await;
     client
         .send(FIN | CLOSE, &[&1000u16.to_be_bytes()[..], b"bye"].concat())
         .await;
-    let answer = client.read_message().await;
-    assert_eq!(answer, Some((CLOSE, 1000u16.to_be_bytes().to_vec())));
+    let response = client.read_message().await;
+    assert_eq!(response, Some((CLOSE, 1000u16.to_be_bytes().to_vec())));
     assert_eq!(client.read_frame().await, None);
-    assert_eq!(host.worker.gone().await, connection);
+    assert_eq!(host.worker.next_closed().await, connection);
     let (mut client, _) = host.admitted(3).await;
     client.send(FIN | CLOSE, &[]).await;
     assert_eq!(client.read_message().await, Some((CLOSE, vec![])));
 }
 
 #[tokio::test]
-async fn a_close_goes_out_after_what_was_sent_before_it() {
+async fn a_close_follows_queued_output() {
     let mut host = Host::start(|_| {}).await;
     let (mut client, connection) = host.admitted(2).await;
     let message = vec![1; 5_000_000];
-    host.worker.sends(connection, message.clone()).await;
-    host.worker.sends(connection, "last words").await;
-    host.worker.closes(connection, 4003).await;
-    host.worker.sends(connection, "too late").await;
-    // What the peer still sends is thrown away, so that the close arrives.
+    host.worker.send(connection, message.clone()).await;
+    host.worker.send(connection, "last words").await;
+    host.worker.close(connection, 4003).await;
+    host.worker.send(connection, "too late").await;
+    // Further input is discarded, so that no reset overtakes the close frame.
     client.try_send(FIN | BINARY, &vec![0; 200_000]).await;
     assert!(client.read_binary().await == message);
     assert_eq!(client.read_binary().await, b"last words");
     assert_eq!(client.closed().await, Some(4003));
-    assert_eq!(host.worker.gone().await, connection);
+    assert_eq!(host.worker.next_closed().await, connection);
 }
 
-/// Sizes all over the range, always the same ones.
+/// A deterministic spread of message sizes.
 fn sizes(count: u64) -> impl Iterator<Item = usize> {
     (1..=count).map(|n| {
         let mixed = n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
@@ -232,7 +232,7 @@ fn sizes(count: u64) -> impl Iterator<Item = usize> {
 }
 
 #[tokio::test]
-async fn a_worker_that_echoes_gives_every_message_back_in_order() {
+async fn echoed_messages_keep_their_order() {
     const MESSAGES: u64 = 400;
     let mut host = Host::start(|config| config.limits.read_messages.burst = 1000).await;
     let (client, connection) = host.admitted(2).await;
@@ -252,7 +252,7 @@ async fn a_worker_that_echoes_gives_every_message_back_in_order() {
         let mut waiting = VecDeque::new();
         let mut echoed = 0;
         while echoed < MESSAGES {
-            match worker.hears().await {
+            match worker.recv().await {
                 ToWorker::Message { bytes, .. } => waiting.push_back(bytes),
                 ToWorker::Credit { bytes, .. } => window.returned(bytes as usize),
                 _ => {}
@@ -260,7 +260,7 @@ async fn a_worker_that_echoes_gives_every_message_back_in_order() {
             while let Some(bytes) = waiting.pop_front_if(|bytes| window.may_send(bytes.len())) {
                 window.sent(bytes.len());
                 let message = ToFront::Send { connection, bytes };
-                worker.says.send(message).await.unwrap();
+                worker.link.send(message).await.unwrap();
                 echoed += 1;
             }
         }
@@ -277,7 +277,7 @@ async fn a_worker_that_echoes_gives_every_message_back_in_order() {
 }
 
 #[tokio::test]
-async fn what_comes_with_the_request_itself_is_not_lost() {
+async fn frames_pipelined_with_the_upgrade_are_not_lost() {
     let host = Host::start(|_| {}).await;
     let mut stream = TcpStream::connect(host.address).await.unwrap();
     let mut request = upgrade_request("/peer?space=x").into_bytes();
@@ -299,14 +299,14 @@ async fn priority_messages_overtake_queued_ones_and_keep_their_order() {
     let (mut client, connection) = host.admitted(2).await;
     let (mut other, barrier) = host.admitted(3).await;
     // Too large for the socket's buffers, so the rest queues behind it.
-    host.worker.sends(connection, vec![0; 7 << 20]).await;
+    host.worker.send(connection, vec![0; 7 << 20]).await;
     client.stream.peek(&mut [0]).await.unwrap();
-    host.worker.sends(connection, "third").await;
+    host.worker.send(connection, "third").await;
     for bytes in ["first".into(), "second".into()] {
         let message = ToFront::SendPriority { connection, bytes };
-        host.worker.says.send(message).await.unwrap();
+        host.worker.link.send(message).await.unwrap();
     }
-    host.worker.sends(barrier, "all routed").await;
+    host.worker.send(barrier, "all routed").await;
     other.read_binary().await;
     assert_eq!(client.read_binary().await.len(), 7 << 20);
     for expected in ["first", "second", "third"] {

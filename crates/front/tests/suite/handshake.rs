@@ -1,4 +1,4 @@
-//! The handshake, as the host must do its part (04 §5.3).
+//! The host's side of the handshake (04 §5.3).
 
 use crate::support::*;
 use link::ToWorker;
@@ -13,7 +13,7 @@ async fn a_reader_of_a_private_space_is_welcomed() {
     client.log_in(&space, 2, Some(&read_key())).await;
     let admit = host
         .worker
-        .hears_of(|message| match message {
+        .recv_matching(|message| match message {
             ToWorker::Admit {
                 space,
                 peer,
@@ -30,7 +30,7 @@ async fn a_reader_of_a_private_space_is_welcomed() {
 }
 
 #[tokio::test]
-async fn anyone_is_welcome_in_a_public_space() {
+async fn a_public_space_needs_no_read_key() {
     let mut host = Host::start(|_| {}).await;
     let (_client, _) = host.admitted(2).await;
     assert_eq!(host.handshakes("admitted"), 1);
@@ -56,26 +56,26 @@ async fn without_exactly_one_space_there_is_no_challenge() {
     assert_eq!(host.handshakes("no_space"), 4);
 }
 
-/// All bytes from the challenge's end to the connection's.
+/// All bytes received after the challenge.
 async fn refusal(
     host: &Host,
     space: &str,
     session: u8,
     reader: Option<u8>,
-    spoil: bool,
+    corrupt: bool,
 ) -> Vec<u8> {
     let mut client = host.dial(space).await;
     let (node, nonce) = client.challenge().await;
     let reader = reader.map(key);
     let mut hello = hello(space, &key(session), reader.as_ref(), &node, &nonce);
-    if spoil {
-        let place = hello.find(r#""sig":""#).unwrap() + 10;
-        let other = if hello.as_bytes()[place] == b'A' {
+    if corrupt {
+        let index = hello.find(r#""sig":""#).unwrap() + 10;
+        let other = if hello.as_bytes()[index] == b'A' {
             "B"
         } else {
             "A"
         };
-        hello.replace_range(place..=place, other);
+        hello.replace_range(index..=index, other);
     }
     client.send(FIN | TEXT, hello.as_bytes()).await;
     let mut bytes = Vec::new();
@@ -90,10 +90,10 @@ async fn refusal(
 }
 
 #[tokio::test]
-async fn one_answer_to_all_who_are_refused() {
+async fn all_refusals_are_identical() {
     let host = Host::start(|_| {}).await;
-    let [unheld, private, public] =
-        [unheld_space(), private_space(), public_space()].map(|space| space.to_string());
+    let [unknown, private, public] =
+        [unknown_space(), private_space(), public_space()].map(|space| space.to_string());
     let expected = [
         &[FIN | CLOSE][..],
         &4003u16.to_be_bytes(),
@@ -103,7 +103,7 @@ async fn one_answer_to_all_who_are_refused() {
     let cases = [
         (
             "not held",
-            refusal(&host, &unheld, 2, Some(40), false).await,
+            refusal(&host, &unknown, 2, Some(40), false).await,
         ),
         (
             "no read proof",
@@ -138,14 +138,14 @@ async fn one_answer_to_all_who_are_refused() {
 }
 
 #[tokio::test]
-async fn what_is_no_space_is_asked_about_like_one() {
+async fn an_invalid_space_id_is_still_looked_up() {
     let mut host = Host::start(|_| {}).await;
     refusal(&host, "nothing", 2, None, false).await;
-    assert!(matches!(host.worker.hears().await, ToWorker::Lookup { .. }));
+    assert!(matches!(host.worker.recv().await, ToWorker::Lookup { .. }));
 }
 
 #[tokio::test]
-async fn a_first_message_that_is_no_hello_closes_4002() {
+async fn an_invalid_hello_closes_4002() {
     let host = Host::start(|_| {}).await;
     let space = public_space().to_string();
     let messages: [(u8, &[u8]); 4] = [
@@ -167,57 +167,61 @@ async fn a_first_message_that_is_no_hello_closes_4002() {
 }
 
 #[tokio::test]
-async fn a_peer_that_says_no_hello_is_closed_4008_whatever_else_it_sends() {
+async fn a_hello_timeout_closes_4008_despite_other_traffic() {
     let host = Host::start(|config| config.waits.hello = Duration::from_millis(200)).await;
     let mut client = host.dial(&public_space().to_string()).await;
     client.challenge().await;
     client.send(FIN | PING, b"still here").await;
-    // Half a message doesn't stop the clock.
+    // A partial message does not extend the timeout.
     client.send(TEXT, b"{").await;
     assert_eq!(client.closed().await, Some(4008));
     assert_eq!(host.handshakes("no_hello"), 1);
 }
 
 #[tokio::test]
-async fn the_worker_may_refuse_with_a_code_of_its_own() {
+async fn a_worker_refusal_keeps_its_code() {
     for code in [1013, 1011, 4003] {
-        let habits = Habits {
-            admits: Admits::None(code),
-            ..Habits::default()
+        let behavior = Behavior {
+            admits: AdmitReply::Refuse(code),
+            ..Behavior::default()
         };
-        let mut host = Host::with(|_| {}, habits).await;
+        let mut host = Host::with(|_| {}, behavior).await;
         let mut client = host.dial(&public_space().to_string()).await;
-        client.say_hello(&public_space().to_string(), 2, None).await;
+        client
+            .send_hello(&public_space().to_string(), 2, None)
+            .await;
         assert_eq!(client.closed().await, Some(code));
         assert_eq!(host.handshakes("by_worker"), 1);
-        // It is told that the socket is gone, as it was told of it.
-        let connection = host.worker.admits().await;
-        assert_eq!(host.worker.gone().await, connection);
+        // Even a refused `Admit` is followed by `Closed`.
+        let connection = host.worker.next_admit().await;
+        assert_eq!(host.worker.next_closed().await, connection);
     }
 }
 
 #[tokio::test]
 async fn an_unanswered_lookup_or_admission_closes_1013() {
-    for answers in [false, true] {
-        let habits = Habits {
-            admits: Admits::Silently,
-            answers,
-            ..Habits::default()
+    for answers_lookups in [false, true] {
+        let behavior = Behavior {
+            admits: AdmitReply::NoReply,
+            answers_lookups,
+            ..Behavior::default()
         };
         let configure = |config: &mut front::FrontConfig| {
             config.waits.hold = Duration::from_millis(200);
             config.hide_read_key = true;
         };
-        let host = Host::with(configure, habits).await;
+        let host = Host::with(configure, behavior).await;
         let mut client = host.dial(&public_space().to_string()).await;
-        client.say_hello(&public_space().to_string(), 2, None).await;
+        client
+            .send_hello(&public_space().to_string(), 2, None)
+            .await;
         assert_eq!(client.closed().await, Some(1013));
         assert_eq!(host.handshakes("unavailable"), 1);
     }
 }
 
 #[tokio::test]
-async fn what_came_too_early_is_taken_in_order_after_the_welcome() {
+async fn early_messages_are_relayed_in_order_after_the_welcome() {
     let mut host = Host::start(|_| {}).await;
     let mut client = host.dial(&public_space().to_string()).await;
     let (node, nonce) = client.challenge().await;
@@ -234,7 +238,7 @@ async fn what_came_too_early_is_taken_in_order_after_the_welcome() {
 }
 
 #[tokio::test]
-async fn the_handshake_message_may_have_64_kib_and_not_one_byte_more() {
+async fn the_hello_is_limited_to_64_kib() {
     let mut host = Host::start(|_| {}).await;
     let space = public_space().to_string();
     for over in [0, 1] {
@@ -248,7 +252,7 @@ async fn the_handshake_message_may_have_64_kib_and_not_one_byte_more() {
         client.send(FIN | TEXT, hello.as_bytes()).await;
         if over == 0 {
             assert_eq!(client.read_text().await["type"], "welcome");
-            host.worker.admits().await;
+            host.worker.next_admit().await;
         } else {
             assert_eq!(client.closed().await, Some(1009));
         }
@@ -256,15 +260,15 @@ async fn the_handshake_message_may_have_64_kib_and_not_one_byte_more() {
 }
 
 #[tokio::test]
-async fn a_second_socket_of_the_same_key_is_the_workers_to_close_4009() {
+async fn the_worker_can_replace_a_socket_with_4009() {
     let mut host = Host::start(|_| {}).await;
     let (mut older, first) = host.admitted(2).await;
     let (mut newer, second) = host.admitted(2).await;
     assert_ne!(first, second);
-    host.worker.closes(first, 4009).await;
+    host.worker.close(first, 4009).await;
     assert_eq!(older.closed().await, Some(4009));
-    assert_eq!(host.worker.gone().await, first);
-    host.worker.sends(second, "still here").await;
+    assert_eq!(host.worker.next_closed().await, first);
+    host.worker.send(second, "still here").await;
     assert_eq!(newer.read_binary().await, b"still here");
 }
 
@@ -272,7 +276,7 @@ async fn a_second_socket_of_the_same_key_is_the_workers_to_close_4009() {
 async fn the_challenge_names_the_read_key_of_a_private_space_unless_hidden() {
     for hide in [false, true] {
         let host = Host::start(|config| config.hide_read_key = hide).await;
-        for space in [private_space(), public_space(), unheld_space()] {
+        for space in [private_space(), public_space(), unknown_space()] {
             let challenge = host.dial(&space.to_string()).await.read_text().await;
             let is_named = !hide && space == private_space();
             let expected = is_named.then(|| read_key().did().to_string().into());

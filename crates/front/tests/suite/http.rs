@@ -12,15 +12,15 @@ fn closing(request_line: &str) -> Vec<u8> {
     format!("{request_line} HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n").into_bytes()
 }
 
-/// Head, in lower case but for its first line, and body.
-fn parts(answer: &str) -> (String, String, String) {
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a whole head");
+/// The status line, lowercased headers and body.
+fn parts(response: &str) -> (String, String, String) {
+    let (head, body) = response.split_once("\r\n\r\n").expect("a whole head");
     let (line, headers) = head.split_once("\r\n").unwrap_or((head, ""));
     (line.to_owned(), headers.to_lowercase(), body.to_owned())
 }
 
 #[tokio::test]
-async fn health_says_that_it_serves_and_nothing_else() {
+async fn health_reports_only_its_status() {
     let host = Host::start(|_| {}).await;
     let (line, headers, body) = parts(&plain(host.address, &closing("GET /health")).await);
     assert_eq!(line, "HTTP/1.1 200 OK");
@@ -38,7 +38,7 @@ async fn health_says_that_it_serves_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn any_other_plain_request_is_told_to_upgrade() {
+async fn other_plain_requests_get_426() {
     let host = Host::start(|_| {}).await;
     for request in [
         "GET /",
@@ -55,7 +55,7 @@ async fn any_other_plain_request_is_told_to_upgrade() {
 }
 
 #[tokio::test]
-async fn an_upgrade_anywhere_else_is_not_found() {
+async fn upgrades_on_other_paths_get_404() {
     let host = Host::start(|_| {}).await;
     for target in [
         "/",
@@ -65,8 +65,8 @@ async fn an_upgrade_anywhere_else_is_not_found() {
         "/%70eer?space=x",
         "/health",
     ] {
-        let answer = plain(host.address, upgrade_request(target).as_bytes()).await;
-        let (line, headers, body) = parts(&answer);
+        let response = plain(host.address, upgrade_request(target).as_bytes()).await;
+        let (line, headers, body) = parts(&response);
         assert_eq!(line, "HTTP/1.1 404 Not Found", "{target}");
         assert!(headers.contains("connection: close"), "{target}");
         assert!(headers.contains("content-length: 0"), "{target}");
@@ -75,7 +75,7 @@ async fn an_upgrade_anywhere_else_is_not_found() {
 }
 
 #[tokio::test]
-async fn an_upgrade_that_is_not_well_formed_is_refused_before_the_101() {
+async fn malformed_upgrades_are_refused() {
     let host = Host::start(|_| {}).await;
     let good = upgrade_request("/peer?space=x");
     let cases = [
@@ -120,7 +120,7 @@ async fn an_upgrade_that_is_not_well_formed_is_refused_before_the_101() {
 }
 
 #[tokio::test]
-async fn what_a_client_offers_is_not_agreed_to() {
+async fn extensions_and_subprotocols_are_not_negotiated() {
     let host = Host::start(|_| {}).await;
     let request = upgrade_request("/peer").replace(
         "Host: host",
@@ -129,9 +129,9 @@ async fn what_a_client_offers_is_not_agreed_to() {
     );
     let mut stream = TcpStream::connect(host.address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = vec![0; 4096];
-    let read = stream.read(&mut answer).await.unwrap();
-    let head = String::from_utf8_lossy(&answer[..read]).to_lowercase();
+    let mut response = vec![0; 4096];
+    let read = stream.read(&mut response).await.unwrap();
+    let head = String::from_utf8_lossy(&response[..read]).to_lowercase();
     assert!(head.starts_with("http/1.1 101"), "{head}");
     assert!(!head.contains("sec-websocket-extensions"), "{head}");
     assert!(!head.contains("sec-websocket-protocol"), "{head}");
@@ -144,52 +144,52 @@ async fn a_target_or_headers_over_the_limit_are_refused() {
     assert_eq!(fits.len(), 2048);
     let mut client = Client::upgrade(host.address, &fits).await;
     client.challenge().await;
-    let answer = plain(
+    let response = plain(
         host.address,
         upgrade_request(&format!("{fits}x")).as_bytes(),
     )
     .await;
-    assert!(answer.starts_with("HTTP/1.1 414 "), "{answer}");
+    assert!(response.starts_with("HTTP/1.1 414 "), "{response}");
     for size in [16_300, 17_000, 40_000] {
         let filler = format!("Host: host\r\nX-Filler: {}", "y".repeat(size));
         let request = upgrade_request("/peer").replace("Host: host", &filler);
-        let answer = plain(host.address, request.as_bytes()).await;
-        assert!(answer.starts_with("HTTP/1.1 431 "), "{size}: {answer}");
+        let response = plain(host.address, request.as_bytes()).await;
+        assert!(response.starts_with("HTTP/1.1 431 "), "{size}: {response}");
     }
 }
 
 #[tokio::test]
-async fn headers_that_do_not_come_in_time_are_answered_408() {
+async fn a_header_timeout_gets_408() {
     let host = Host::start(|config| config.waits.headers = Duration::from_millis(200)).await;
     let mut stream = TcpStream::connect(host.address).await.unwrap();
     stream
         .write_all(b"GET /health HTTP/1.1\r\nX-Slow: ")
         .await
         .unwrap();
-    let answer = read_to_end(&mut stream).await;
-    let (line, headers, body) = parts(&answer);
+    let response = read_to_end(&mut stream).await;
+    let (line, headers, body) = parts(&response);
     assert_eq!(line, "HTTP/1.1 408 Request Timeout");
     assert!(headers.contains("connection: close"));
     assert_eq!(body, "");
-    // A connection that had its answer and idles is just closed.
+    // An idle keep-alive connection is closed without a response.
     let mut stream = TcpStream::connect(host.address).await.unwrap();
     stream
         .write_all(b"GET /health HTTP/1.1\r\nHost: host\r\n\r\n")
         .await
         .unwrap();
-    let answer = read_to_end(&mut stream).await;
+    let response = read_to_end(&mut stream).await;
     assert!(
-        answer.starts_with("HTTP/1.1 200 ") && !answer.contains("408"),
-        "{answer}"
+        response.starts_with("HTTP/1.1 200 ") && !response.contains("408"),
+        "{response}"
     );
 }
 
 #[tokio::test]
-async fn a_full_node_says_so_and_when_to_come_back() {
+async fn the_socket_limit_gets_503_with_retry_after() {
     let mut host = Host::start(|config| config.limits.sockets = 1).await;
     let (_client, _) = host.admitted(2).await;
-    let answer = plain(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
-    let (line, headers, _) = parts(&answer);
+    let response = plain(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
+    let (line, headers, _) = parts(&response);
     assert_eq!(line, "HTTP/1.1 503 Node full");
     assert!(headers.contains("retry-after: 30"));
     assert!(headers.contains("connection: close"));
@@ -198,15 +198,15 @@ async fn a_full_node_says_so_and_when_to_come_back() {
 }
 
 #[tokio::test]
-async fn a_node_behind_with_its_signature_checks_takes_no_new_socket() {
+async fn a_full_signature_queue_refuses_upgrades() {
     let host = Host::start(|config| config.limits.signature_queue = 0).await;
-    let answer = plain(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
-    assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
+    let response = plain(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
+    assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
     assert_eq!(host.limited("signature_queue"), 1);
 }
 
 #[tokio::test]
-async fn an_address_over_its_limits_is_told_and_another_is_not() {
+async fn only_the_address_over_its_limit_gets_429() {
     let host = Host::start(|config| {
         config.limits.unadmitted_per_address = 1;
         config.trusted_proxy = Some(TrustedProxy {
@@ -223,8 +223,8 @@ async fn an_address_over_its_limits_is_told_and_another_is_not() {
     first.write_all(from("192.0.2.1").as_bytes()).await.unwrap();
     let mut byte = [0];
     first.read_exact(&mut byte).await.unwrap();
-    let answer = plain(host.address, from("192.0.2.1").as_bytes()).await;
-    let (line, headers, _) = parts(&answer);
+    let response = plain(host.address, from("192.0.2.1").as_bytes()).await;
+    let (line, headers, _) = parts(&response);
     assert_eq!(line, "HTTP/1.1 429 Too many connections");
     assert!(headers.contains("retry-after: 30"));
     let mut other = TcpStream::connect(host.address).await.unwrap();
@@ -235,7 +235,7 @@ async fn an_address_over_its_limits_is_told_and_another_is_not() {
 }
 
 #[tokio::test]
-async fn new_sockets_of_one_address_come_at_a_rate() {
+async fn upgrades_are_rate_limited_per_address() {
     let host = Host::start(|config| {
         config.limits.new_per_address = Rate {
             per_second: 0,
@@ -246,16 +246,16 @@ async fn new_sockets_of_one_address_come_at_a_rate() {
     for _ in 0..2 {
         drop(host.dial("x").await);
     }
-    let answer = plain(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
-    assert!(answer.starts_with("HTTP/1.1 429 "), "{answer}");
+    let response = plain(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
+    assert!(response.starts_with("HTTP/1.1 429 "), "{response}");
     assert_eq!(host.limited("new_per_address"), 1);
 }
 
 #[tokio::test]
-async fn connections_that_only_speak_http_are_bounded_too() {
+async fn http_connections_are_limited() {
     let host = Host::start(|config| config.limits.http_connections = 1).await;
     let mut idle = TcpStream::connect(host.address).await.unwrap();
-    // Answered, so it was accepted; kept alive, so it still counts.
+    // The response proves that it was accepted, and keep-alive holds its permit.
     idle.write_all(b"GET /health HTTP/1.1\r\nHost: host\r\n\r\n")
         .await
         .unwrap();
@@ -265,15 +265,15 @@ async fn connections_that_only_speak_http_are_bounded_too() {
     let _ = over
         .write_all(b"GET /health HTTP/1.1\r\nHost: host\r\n\r\n")
         .await;
-    let mut answer = Vec::new();
-    let _ = over.read_to_end(&mut answer).await;
-    assert!(answer.starts_with(b"HTTP/1.1 503 "));
-    assert!(String::from_utf8_lossy(answer.as_ref()).contains("Expose-Headers: retry-after"));
+    let mut response = Vec::new();
+    let _ = over.read_to_end(&mut response).await;
+    assert!(response.starts_with(b"HTTP/1.1 503 "));
+    assert!(String::from_utf8_lossy(response.as_ref()).contains("Expose-Headers: retry-after"));
     assert_eq!(host.limited("http_connections"), 1);
 }
 
 #[tokio::test]
-async fn connections_that_only_speak_http_are_bounded_by_address_but_not_the_proxys() {
+async fn http_connections_are_limited_per_address_except_for_proxies() {
     for is_proxy in [false, true] {
         let host = Host::start(|config| {
             config.limits.http_connections_per_address = 0;
@@ -285,16 +285,16 @@ async fn connections_that_only_speak_http_are_bounded_by_address_but_not_the_pro
         .await;
         let mut stream = TcpStream::connect(host.address).await.unwrap();
         let _ = stream.write_all(&closing("GET /health")).await;
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer).await;
-        assert_eq!(&answer[9..12], if is_proxy { b"200" } else { b"429" });
+        let mut response = Vec::new();
+        let _ = stream.read_to_end(&mut response).await;
+        assert_eq!(&response[9..12], if is_proxy { b"200" } else { b"429" });
         let dropped = u64::from(!is_proxy);
         assert_eq!(host.limited("http_connections_per_address"), dropped);
     }
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_its_answer_is_ended() {
+async fn a_client_that_does_not_read_its_response_is_dropped() {
     let host = Host::start(|config| {
         config.waits.http = Duration::from_millis(200);
         let route = get(|| async { vec![b'x'; 32 << 20] });
@@ -302,38 +302,41 @@ async fn a_client_that_does_not_read_its_answer_is_ended() {
         config.limits.http_connections = 1;
     })
     .await;
-    let mut deaf = TcpStream::connect(host.address).await.unwrap();
-    deaf.write_all(&closing("GET /large")).await.unwrap();
-    deaf.readable().await.unwrap();
-    // Its place comes free, though it never read.
+    let mut unresponsive = TcpStream::connect(host.address).await.unwrap();
+    unresponsive
+        .write_all(&closing("GET /large"))
+        .await
+        .unwrap();
+    unresponsive.readable().await.unwrap();
+    // Its permit is released although it never read.
     loop {
         let mut stream = TcpStream::connect(host.address).await.unwrap();
         let _ = stream.write_all(&closing("GET /health")).await;
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer).await;
-        if answer.starts_with(b"HTTP/1.1 200 ") {
+        let mut response = Vec::new();
+        let _ = stream.read_to_end(&mut response).await;
+        if response.starts_with(b"HTTP/1.1 200 ") {
             break;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    drop(deaf);
+    drop(unresponsive);
 }
 
 #[tokio::test]
-async fn other_routes_can_be_served_beside() {
+async fn extra_routes_are_served() {
     let host = Host::start(|config| {
         let route = get(|| async { "described" });
         config.extra_routes = Some(Router::new().route("/.well-known/minca-host", route));
     })
     .await;
-    let answer = plain(host.address, &closing("GET /.well-known/minca-host")).await;
-    assert!(answer.ends_with("described"), "{answer}");
-    let answer = plain(host.address, &closing("GET /elsewhere")).await;
-    assert!(answer.starts_with("HTTP/1.1 426 "), "{answer}");
+    let response = plain(host.address, &closing("GET /.well-known/minca-host")).await;
+    assert!(response.ends_with("described"), "{response}");
+    let response = plain(host.address, &closing("GET /elsewhere")).await;
+    assert!(response.starts_with("HTTP/1.1 426 "), "{response}");
 }
 
 #[tokio::test]
-async fn a_suspended_address_is_let_in_nowhere_and_loses_what_it_has_open() {
+async fn a_suspended_address_is_refused_and_disconnected() {
     let suspended = SuspendedAddresses::default();
     let list = suspended.clone();
     let mut host = Host::start(|config| config.suspended = list).await;
@@ -389,8 +392,8 @@ async fn clients_sharing_a_proxy_connection_are_suspended_separately() {
             proxied(keep_alive, "192.0.2.2"),
             proxied(second, "192.0.2.1"),
         ];
-        let answers = plain(host.address, &requests.concat()).await;
-        let statuses: Vec<_> = answers
+        let answers_lookups = plain(host.address, &requests.concat()).await;
+        let statuses: Vec<_> = answers_lookups
             .split("HTTP/1.1 ")
             .filter_map(|it| it.get(..3))
             .collect();
@@ -418,8 +421,8 @@ async fn concurrent_requests_are_limited_per_client_behind_a_proxy() {
         .unwrap();
     STARTED.notified().await;
     for (client, status) in [("192.0.2.1", "429"), ("192.0.2.2", "200")] {
-        let answer = plain(host.address, &proxied(closing("GET /health"), client)).await;
-        assert!(parts(&answer).0.contains(status), "{answer}");
+        let response = plain(host.address, &proxied(closing("GET /health"), client)).await;
+        assert!(parts(&response).0.contains(status), "{response}");
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 /// Worker `a` owns the public space and `b` the private one.
 async fn two_workers(change: impl FnOnce(&mut FrontConfig)) -> (Cluster, Worker, Worker) {
     let cluster = Cluster::start(change).await;
-    let [a, b] = ["a", "b"].map(|id| cluster.worker(id, Habits::default()));
+    let [a, b] = ["a", "b"].map(|id| cluster.worker(id, Behavior::default()));
     cluster.assign(public_space(), Some("a"));
     cluster.assign(private_space(), Some("b"));
     (cluster, a, b)
@@ -24,16 +24,16 @@ async fn a_lost_session_closes_only_its_own_sockets_and_reconnects() {
     let mut on_a = cluster.join(public_space()).await;
     assert_eq!(cluster.directory.connects.load(Relaxed), 1);
     let mut on_b = cluster.join(private_space()).await;
-    let connection = a.admits().await;
-    a.sends(connection, "ack").await;
-    a.dies();
+    let connection = a.next_admit().await;
+    a.send(connection, "ack").await;
+    a.kill();
     assert_eq!(on_a.closed_after(b"ack").await, Some(1011));
     on_b.send(FIN | BINARY, b"unaffected").await;
     assert_eq!(b.message().await, "unaffected");
 
     let mut redial = cluster.dial(public_space()).await;
     eventually!(cluster.failures("connect") >= 2);
-    let _a = cluster.worker("a", Habits::default());
+    let _a = cluster.worker("a", Behavior::default());
     redial.log_in(&public_space(), 2, None).await;
     assert_eq!(cluster.failures("lost"), 1);
     assert_eq!(cluster.metrics.link_sessions.get(), 2);
@@ -41,9 +41,9 @@ async fn a_lost_session_closes_only_its_own_sockets_and_reconnects() {
 
 #[tokio::test]
 async fn a_previous_owner_delivers_its_last_acks_but_gets_no_more_requests() {
-    let (cluster, mut a, mut b) = two_workers(|config| config.waits.grace = 10 * PATIENCE).await;
+    let (cluster, mut a, mut b) = two_workers(|config| config.waits.grace = 10 * TIMEOUT).await;
     let mut client = cluster.join(public_space()).await;
-    let connection = a.admits().await;
+    let connection = a.next_admit().await;
 
     // An expired lease alone disconnects no device.
     cluster.assign(public_space(), None);
@@ -56,13 +56,13 @@ async fn a_previous_owner_delivers_its_last_acks_but_gets_no_more_requests() {
     client.send(FIN | BINARY, b"too late").await;
     held.send(FIN | BINARY, b"new owner").await;
     assert_eq!(b.message().await, "new owner");
-    a.sends(connection, "ack").await;
-    a.closes(connection, 1001).await;
+    a.send(connection, "ack").await;
+    a.close(connection, 1001).await;
     assert_eq!(client.closed_after(b"ack").await, Some(1001));
-    assert_eq!(a.hears().await, ToWorker::Closed { connection });
+    assert_eq!(a.recv().await, ToWorker::Closed { connection });
 
     // A worker with neither shards nor sockets loses its session.
-    assert_eq!(timeout(PATIENCE, a.heard.recv()).await.unwrap(), None);
+    assert_eq!(timeout(TIMEOUT, a.received.recv()).await.unwrap(), None);
     assert_eq!(cluster.metrics.link_sessions.get(), 1);
     assert_eq!(cluster.failures("lost"), 0);
 }
@@ -71,7 +71,7 @@ async fn a_previous_owner_delivers_its_last_acks_but_gets_no_more_requests() {
 async fn a_frozen_worker_blocks_no_other_and_loses_its_sockets_when_the_shard_moves() {
     let (cluster, mut a, mut b) = two_workers(|config| config.waits.grace = Duration::ZERO).await;
     let mut stuck = cluster.join(public_space()).await;
-    let connection = a.admits().await;
+    let connection = a.next_admit().await;
     let frozen = a.freeze().await;
     // More messages than the link's queue holds.
     stuck
@@ -89,16 +89,16 @@ async fn a_frozen_worker_blocks_no_other_and_loses_its_sockets_when_the_shard_mo
     on_b.send(FIN | BINARY, b"unaffected").await;
     assert_eq!(b.message().await, "unaffected");
     drop(frozen);
-    assert_eq!(a.gone().await, connection);
+    assert_eq!(a.next_closed().await, connection);
 }
 
 #[tokio::test]
 async fn one_handshake_survives_every_transient_failure() {
     let cluster = Cluster::start(|_| {}).await;
-    let manual = || Habits {
-        admits: Admits::Silently,
-        answers: false,
-        ..Habits::default()
+    let manual = || Behavior {
+        admits: AdmitReply::NoReply,
+        answers_lookups: false,
+        ..Behavior::default()
     };
     let space = private_space();
     let mut client = cluster.dial(space).await;
@@ -119,36 +119,36 @@ async fn one_handshake_survives_every_transient_failure() {
             read_key: read_key().did(),
         };
         for policy in [ReadPolicy::Unavailable, private].repeat(2) {
-            let ToWorker::Lookup { request, .. } = a.hears().await else {
+            let ToWorker::Lookup { request, .. } = a.recv().await else {
                 panic!("expected a lookup");
             };
-            a.says
+            a.link
                 .send(ToFront::ReadPolicy { request, policy })
                 .await
                 .unwrap();
         }
-        let connection = a.admits().await;
-        a.says.send(ToFront::NotOwner { connection }).await.unwrap();
-        assert_eq!(a.hears().await, ToWorker::Closed { connection });
+        let connection = a.next_admit().await;
+        a.link.send(ToFront::NotOwner { connection }).await.unwrap();
+        assert_eq!(a.recv().await, ToWorker::Closed { connection });
 
-        a.admits().await;
-        a.dies();
+        a.next_admit().await;
+        a.kill();
         let mut a = cluster.worker("a", manual());
-        let abandoned = a.admits().await;
+        let abandoned = a.next_admit().await;
 
         let mut b = cluster.worker("b", manual());
         cluster.assign(public_space(), Some("a"));
         cluster.assign(space, Some("b"));
-        assert_eq!(a.gone().await, abandoned);
-        let current = b.admits().await;
+        assert_eq!(a.next_closed().await, abandoned);
+        let current = b.next_admit().await;
         for (worker, connection, text) in [(&a, abandoned, "stale"), (&b, current, "current")] {
             worker
-                .says
+                .link
                 .send(ToFront::Admitted { connection })
                 .await
                 .unwrap();
-            worker.sends(connection, text).await;
-            worker.closes(connection, 4009).await;
+            worker.send(connection, text).await;
+            worker.close(connection, 4009).await;
         }
         (a, b)
     };
@@ -163,11 +163,11 @@ async fn an_outage_closes_1013_whether_or_not_the_space_exists() {
             config.hide_read_key = hide_read_key;
         })
         .await;
-        for space in [private_space(), unheld_space()] {
+        for space in [private_space(), unknown_space()] {
             cluster.assign(space, owner);
             let mut client = cluster.dial(space).await;
             if hide_read_key {
-                client.say_hello(&space.to_string(), 2, None).await;
+                client.send_hello(&space.to_string(), 2, None).await;
             }
             assert_eq!(client.closed().await, Some(1013));
         }
@@ -195,7 +195,7 @@ async fn held_handshakes_do_not_count_as_pending_and_notice_a_disconnect() {
     drop(impatient);
     eventually_eq!(cluster.metrics.held_handshakes.get(), 2);
 
-    let mut c = cluster.worker("c", Habits::default());
+    let mut c = cluster.worker("c", Behavior::default());
     cluster.assign(space, Some("c"));
     patient.log_in(&space, 3, None).await;
     assert_eq!(c.message().await, "first");

@@ -62,10 +62,10 @@ impl Cluster {
     }
 
     /// Makes worker `id` accept one session.
-    pub fn worker(&self, id: &str, habits: Habits) -> Worker {
+    pub fn worker(&self, id: &str, behavior: Behavior) -> Worker {
         let (front, worker) = link::pair();
         self.directory.links.lock().insert(id.to_owned(), front);
-        Worker::start(worker, habits)
+        Worker::start(worker, behavior)
     }
 
     pub fn assign(&self, space: ContentId, owner: Option<&str>) {

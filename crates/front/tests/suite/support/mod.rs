@@ -1,5 +1,4 @@
-//! A front-end on a real port, a worker at the other end of its link, and a client that
-//! writes its frames by hand.
+//! A front-end on a real port, a fake worker and a raw WebSocket client.
 
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, clippy::expect_used)]
 
@@ -23,8 +22,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-/// Longer than anything here takes; a test that waits so long has failed.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+/// A test that waits this long has failed.
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub const TEXT: u8 = 1;
 pub const BINARY: u8 = 2;
@@ -44,7 +43,7 @@ pub fn private_space() -> ContentId {
     ContentId::of(b"private")
 }
 
-pub fn unheld_space() -> ContentId {
+pub fn unknown_space() -> ContentId {
     ContentId::of(b"unheld")
 }
 
@@ -53,46 +52,46 @@ pub fn read_key() -> SigningKey {
     key(40)
 }
 
-/// What the worker does when it is asked to admit.
+/// The fake worker's reply to `Admit`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Admits {
-    All,
-    None(u16),
-    Silently,
+pub enum AdmitReply {
+    Accept,
+    Refuse(u16),
+    NoReply,
 }
 
-pub struct Habits {
-    pub admits: Admits,
-    /// Whether it gives the bytes of a message back at once.
-    pub gives_room: bool,
-    /// Whether it answers what a proof is judged against.
-    pub answers: bool,
+pub struct Behavior {
+    pub admits: AdmitReply,
+    /// Whether it returns credit immediately.
+    pub returns_credit: bool,
+    /// Whether it answers lookups.
+    pub answers_lookups: bool,
 }
 
-impl Default for Habits {
+impl Default for Behavior {
     fn default() -> Self {
         Self {
-            admits: Admits::All,
-            gives_room: true,
-            answers: true,
+            admits: AdmitReply::Accept,
+            returns_credit: true,
+            answers_lookups: true,
         }
     }
 }
 
 /// The other end of the link.
 pub struct Worker {
-    pub says: LinkSender<ToFront>,
-    pub heard: mpsc::Receiver<ToWorker>,
+    pub link: LinkSender<ToFront>,
+    pub received: mpsc::Receiver<ToWorker>,
     gate: Arc<tokio::sync::Mutex<()>>,
     task: tokio::task::JoinHandle<()>,
 }
 
 impl Worker {
-    fn start(end: WorkerEnd, habits: Habits) -> Self {
-        let (says, mut hears) = end.split();
-        let (tell, heard) = mpsc::channel(100_000);
-        let sender = says.clone();
-        let doors = HashMap::from([
+    fn start(end: WorkerEnd, behavior: Behavior) -> Self {
+        let (link, mut receiver) = end.split();
+        let (log, received) = mpsc::channel(100_000);
+        let sender = link.clone();
+        let policies = HashMap::from([
             (public_space(), ReadPolicy::Public),
             (
                 private_space(),
@@ -104,27 +103,29 @@ impl Worker {
         let gate = Arc::new(tokio::sync::Mutex::new(()));
         let task_gate = Arc::clone(&gate);
         let task = tokio::spawn(async move {
-            while let Some(message) = hears.recv().await {
+            while let Some(message) = receiver.recv().await {
                 drop(task_gate.lock().await);
-                let answer = match &message {
-                    ToWorker::Lookup {
-                        request: ask,
-                        space,
-                    } if habits.answers => Some(ToFront::ReadPolicy {
-                        request: *ask,
-                        policy: doors.get(space).copied().unwrap_or(ReadPolicy::NotHosted),
-                    }),
-                    ToWorker::Admit { connection, .. } => match habits.admits {
-                        Admits::All => Some(ToFront::Admitted {
+                let response = match &message {
+                    ToWorker::Lookup { request, space } if behavior.answers_lookups => {
+                        Some(ToFront::ReadPolicy {
+                            request: *request,
+                            policy: policies
+                                .get(space)
+                                .copied()
+                                .unwrap_or(ReadPolicy::NotHosted),
+                        })
+                    }
+                    ToWorker::Admit { connection, .. } => match behavior.admits {
+                        AdmitReply::Accept => Some(ToFront::Admitted {
                             connection: *connection,
                         }),
-                        Admits::None(code) => Some(ToFront::Refused {
+                        AdmitReply::Refuse(code) => Some(ToFront::Refused {
                             connection: *connection,
                             code,
                         }),
-                        Admits::Silently => None,
+                        AdmitReply::NoReply => None,
                     },
-                    ToWorker::Message { connection, bytes } if habits.gives_room => {
+                    ToWorker::Message { connection, bytes } if behavior.returns_credit => {
                         Some(ToFront::Credit {
                             connection: *connection,
                             bytes: bytes.len() as u32,
@@ -132,36 +133,39 @@ impl Worker {
                     }
                     _ => None,
                 };
-                if let Some(answer) = answer {
-                    let _ = sender.send(answer).await;
+                if let Some(response) = response {
+                    let _ = sender.send(response).await;
                 }
-                tell.send(message).await.unwrap();
+                log.send(message).await.unwrap();
             }
         });
         Self {
-            says,
-            heard,
+            link,
+            received,
             gate,
             task,
         }
     }
 
-    /// What the front-end says next.
-    pub async fn hears(&mut self) -> ToWorker {
-        timeout(PATIENCE, self.heard.recv()).await.unwrap().unwrap()
+    /// The front-end's next message.
+    pub async fn recv(&mut self) -> ToWorker {
+        timeout(TIMEOUT, self.received.recv())
+            .await
+            .unwrap()
+            .unwrap()
     }
 
-    /// The next of what the front-end says that `wanted` picks.
-    pub async fn hears_of<T>(&mut self, wanted: impl Fn(&ToWorker) -> Option<T>) -> T {
+    /// Skips messages until `wanted` matches one.
+    pub async fn recv_matching<T>(&mut self, wanted: impl Fn(&ToWorker) -> Option<T>) -> T {
         loop {
-            if let Some(value) = wanted(&self.hears().await) {
+            if let Some(value) = wanted(&self.recv().await) {
                 return value;
             }
         }
     }
 
-    pub async fn admits(&mut self) -> ConnectionId {
-        self.hears_of(|message| match message {
+    pub async fn next_admit(&mut self) -> ConnectionId {
+        self.recv_matching(|message| match message {
             ToWorker::Admit { connection, .. } => Some(*connection),
             _ => None,
         })
@@ -169,30 +173,30 @@ impl Worker {
     }
 
     pub async fn message(&mut self) -> Bytes {
-        self.hears_of(|message| match message {
+        self.recv_matching(|message| match message {
             ToWorker::Message { bytes, .. } => Some(bytes.clone()),
             _ => None,
         })
         .await
     }
 
-    pub async fn gone(&mut self) -> ConnectionId {
-        self.hears_of(|message| match message {
+    pub async fn next_closed(&mut self) -> ConnectionId {
+        self.recv_matching(|message| match message {
             ToWorker::Closed { connection } => Some(*connection),
             _ => None,
         })
         .await
     }
 
-    pub async fn sends(&self, connection: ConnectionId, bytes: impl Into<Bytes>) {
+    pub async fn send(&self, connection: ConnectionId, bytes: impl Into<Bytes>) {
         let bytes = bytes.into();
         let message = ToFront::Send { connection, bytes };
-        self.says.send(message).await.unwrap();
+        self.link.send(message).await.unwrap();
     }
 
-    pub async fn closes(&self, connection: ConnectionId, code: u16) {
+    pub async fn close(&self, connection: ConnectionId, code: u16) {
         let message = ToFront::Close { connection, code };
-        self.says.send(message).await.unwrap();
+        self.link.send(message).await.unwrap();
     }
 
     /// Stops reading the link until the guard is dropped.
@@ -200,8 +204,8 @@ impl Worker {
         Arc::clone(&self.gate).lock_owned().await
     }
 
-    /// Goes away, and the link with it.
-    pub fn dies(self) {
+    /// Stops the worker and drops its link.
+    pub fn kill(self) {
         self.task.abort();
     }
 }
@@ -230,10 +234,10 @@ pub struct Host {
 
 impl Host {
     pub async fn start(change: impl FnOnce(&mut FrontConfig)) -> Self {
-        Self::with(change, Habits::default()).await
+        Self::with(change, Behavior::default()).await
     }
 
-    pub async fn with(change: impl FnOnce(&mut FrontConfig), habits: Habits) -> Self {
+    pub async fn with(change: impl FnOnce(&mut FrontConfig), behavior: Behavior) -> Self {
         let (front, worker) = link::pair();
         let (address, handle, metrics) =
             start_front(change, Arc::new(SingleWorker::new(front))).await;
@@ -241,33 +245,33 @@ impl Host {
         Self {
             address,
             handle,
-            worker: Worker::start(worker, habits),
+            worker: Worker::start(worker, behavior),
             metrics,
             node,
         }
     }
 
-    /// A socket to `/peer` for this space, challenged or not.
+    /// Opens a socket to `/peer` for this space.
     pub async fn dial(&self, space: &str) -> Client {
         Client::upgrade(self.address, &format!("/peer?space={space}")).await
     }
 
-    /// A socket admitted to the public space, and the worker's name for it.
+    /// A socket admitted to the public space, and its id on the link.
     pub async fn admitted(&mut self, session: u8) -> (Client, ConnectionId) {
         let mut client = self.dial(&public_space().to_string()).await;
         client.log_in(&public_space(), session, None).await;
-        let connection = self.worker.admits().await;
+        let connection = self.worker.next_admit().await;
         (client, connection)
     }
 
-    /// The same of a client that the proxy at 127.0.0.1 says is at `address`.
+    /// Like `admitted`, for a client at `address` behind a proxy at 127.0.0.1.
     pub async fn admitted_at(&mut self, address: &str, session: u8) -> (Client, ConnectionId) {
         let line = format!("Host: host\r\nX-Forwarded-For: {address}");
         let request = upgrade_request(&format!("/peer?space={}", public_space()));
         let request = request.replace("Host: host", &line);
-        let mut client = Client::ask(self.address, &request).await;
+        let mut client = Client::request(self.address, &request).await;
         client.log_in(&public_space(), session, None).await;
-        let connection = self.worker.admits().await;
+        let connection = self.worker.next_admit().await;
         (client, connection)
     }
 
@@ -284,7 +288,7 @@ impl Host {
     }
 }
 
-/// Sends `request` and gives back all that is answered, until the other side ends.
+/// Sends `request` and reads the response to EOF.
 pub async fn plain(address: SocketAddr, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request).await.unwrap();
@@ -292,12 +296,12 @@ pub async fn plain(address: SocketAddr, request: &[u8]) -> String {
 }
 
 pub async fn read_to_end(stream: &mut TcpStream) -> String {
-    let mut answer = Vec::new();
-    timeout(PATIENCE, stream.read_to_end(&mut answer))
+    let mut response = Vec::new();
+    timeout(TIMEOUT, stream.read_to_end(&mut response))
         .await
         .unwrap()
         .unwrap();
-    String::from_utf8(answer).unwrap()
+    String::from_utf8(response).unwrap()
 }
 
 pub fn upgrade_request(target: &str) -> String {
@@ -340,7 +344,7 @@ pub fn frame_head(first_byte: u8, length: u64) -> Vec<u8> {
 
 pub const FIN: u8 = 0x80;
 
-/// A hello for this challenge, by part 04's text.
+/// Builds a hello from the specification, independently of `minca-sync`.
 pub fn hello(
     space: &str,
     session: &SigningKey,
@@ -368,10 +372,10 @@ pub struct Client {
 
 impl Client {
     pub async fn upgrade(address: SocketAddr, target: &str) -> Self {
-        Self::ask(address, &upgrade_request(target)).await
+        Self::request(address, &upgrade_request(target)).await
     }
 
-    async fn ask(address: SocketAddr, request: &str) -> Self {
+    async fn request(address: SocketAddr, request: &str) -> Self {
         Self::over(TcpStream::connect(address).await.unwrap(), request).await
     }
 
@@ -390,7 +394,7 @@ impl Client {
         client
     }
 
-    /// A second hand on the same connection, to write with while the first one reads.
+    /// Clones the stream, for writing while the client reads.
     pub fn writer(self) -> (Self, TcpStream) {
         let stream = self.stream.into_std().unwrap();
         let writer = stream.try_clone().unwrap();
@@ -415,7 +419,7 @@ impl Client {
 
     async fn read_more(&mut self) -> bool {
         let mut chunk = vec![0; 65_536];
-        let read = timeout(PATIENCE, self.stream.read(&mut chunk))
+        let read = timeout(TIMEOUT, self.stream.read(&mut chunk))
             .await
             .unwrap();
         match read {
@@ -443,7 +447,7 @@ impl Client {
         }
     }
 
-    /// The next message: pings and pongs are passed over, pings answered.
+    /// The next message. Answers pings and skips pongs.
     pub async fn read_message(&mut self) -> Option<(u8, Vec<u8>)> {
         loop {
             let (first, payload) = self.read_frame().await?;
@@ -468,8 +472,7 @@ impl Client {
         payload
     }
 
-    /// Reads to the end of the connection: the code it was closed with, and all bytes
-    /// that came. A close is answered.
+    /// Reads to EOF, answering a close frame, and returns the close code.
     pub async fn closed(&mut self) -> Option<u16> {
         let mut code = None;
         while let Some((opcode, payload)) = self.read_message().await {
@@ -481,7 +484,7 @@ impl Client {
         code
     }
 
-    /// As [`closed`](Self::closed), once this message came.
+    /// Expects `message`, then behaves like [`closed`](Self::closed).
     pub async fn closed_after(&mut self, message: &[u8]) -> Option<u16> {
         assert_eq!(self.read_binary().await, message);
         self.closed().await
@@ -494,7 +497,7 @@ impl Client {
             .unwrap();
     }
 
-    /// Sends, if the other side still takes anything.
+    /// Sends a frame, ignoring write errors.
     pub async fn try_send(&mut self, first_byte: u8, payload: &[u8]) {
         let _ = self.stream.write_all(&frame(first_byte, payload)).await;
     }
@@ -511,15 +514,15 @@ impl Client {
         (text("did"), text("nonce"))
     }
 
-    pub async fn say_hello(&mut self, space: &str, session: u8, read: Option<&SigningKey>) {
+    pub async fn send_hello(&mut self, space: &str, session: u8, read: Option<&SigningKey>) {
         let (node, nonce) = self.challenge().await;
         let hello = hello(space, &key(session), read, &node, &nonce);
         self.send(FIN | TEXT, hello.as_bytes()).await;
     }
 
-    /// Goes through the handshake and checks the welcome.
+    /// Completes the handshake and verifies the welcome.
     pub async fn log_in(&mut self, space: &ContentId, session: u8, read: Option<&SigningKey>) {
-        self.say_hello(&space.to_string(), session, read).await;
+        self.send_hello(&space.to_string(), session, read).await;
         let welcome = self.read_text().await;
         assert_eq!(welcome["type"], "welcome");
         let node = key(1).did();

@@ -1,25 +1,25 @@
-//! Where signatures are checked: off the threads that serve sockets (04 §7.2).
+//! Verifies signatures on blocking threads (04 §7.2).
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::Semaphore;
 
-/// A bounded number of checks at once, and a bounded number that wait.
+/// Limits concurrent verifications and tracks the queue length.
 #[derive(Debug)]
-pub(crate) struct SignatureChecks {
+pub(crate) struct Verifier {
     running: Semaphore,
     waiting: AtomicUsize,
     queue: usize,
 }
 
-struct Waits<'a>(&'a AtomicUsize);
+struct QueueGuard<'a>(&'a AtomicUsize);
 
-impl Drop for Waits<'_> {
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl SignatureChecks {
+impl Verifier {
     pub(crate) fn new(threads: usize, queue: usize) -> Self {
         Self {
             running: Semaphore::new(threads.max(1)),
@@ -28,27 +28,28 @@ impl SignatureChecks {
         }
     }
 
-    /// Whether so many wait that no new socket should be taken. Those that were taken
-    /// still get their turn; unadmitted sockets are bounded themselves.
+    /// Whether new upgrades should be refused. Accepted handshakes still queue, bounded by the
+    /// socket limits.
     pub(crate) fn is_full(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) >= self.queue
     }
 
-    /// Runs `check` in its turn. `None` if it panicked or the runtime is going down.
+    /// Runs `check` once a permit is free. Only counted checks fill the queue. `None` after a panic
+    /// or during runtime shutdown.
     pub(crate) async fn run<T, F>(&self, is_counted: bool, check: F) -> Option<T>
     where
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        let turn = {
-            let _waits = is_counted.then(|| {
+        let permit = {
+            let _queued = is_counted.then(|| {
                 self.waiting.fetch_add(1, Ordering::Relaxed);
-                Waits(&self.waiting)
+                QueueGuard(&self.waiting)
             });
             self.running.acquire().await.ok()?
         };
         let result = tokio::task::spawn_blocking(check).await.ok();
-        drop(turn);
+        drop(permit);
         result
     }
 }
@@ -60,14 +61,14 @@ mod tests {
     use std::sync::mpsc::sync_channel;
 
     #[tokio::test]
-    async fn checks_wait_their_turn_and_a_full_queue_shows() {
-        let checks = Arc::new(SignatureChecks::new(1, 1));
+    async fn checks_queue_and_report_a_full_queue() {
+        let verifier = Arc::new(Verifier::new(1, 1));
         let (go, wait) = sync_channel::<()>(0);
-        let (began, begun) = sync_channel::<()>(1);
+        let (began, started) = sync_channel::<()>(1);
         let running = tokio::spawn({
-            let checks = Arc::clone(&checks);
+            let verifier = Arc::clone(&verifier);
             async move {
-                checks
+                verifier
                     .run(true, move || {
                         began.send(()).unwrap();
                         wait.recv().unwrap();
@@ -76,20 +77,20 @@ mod tests {
                     .await
             }
         });
-        tokio::task::spawn_blocking(move || begun.recv().unwrap())
+        tokio::task::spawn_blocking(move || started.recv().unwrap())
             .await
             .unwrap();
-        assert!(!checks.is_full());
+        assert!(!verifier.is_full());
         let queued = tokio::spawn({
-            let checks = Arc::clone(&checks);
-            async move { checks.run(true, || 2).await }
+            let verifier = Arc::clone(&verifier);
+            async move { verifier.run(true, || 2).await }
         });
-        while !checks.is_full() {
+        while !verifier.is_full() {
             tokio::task::yield_now().await;
         }
         go.send(()).unwrap();
         assert_eq!(running.await.unwrap(), Some(1));
         assert_eq!(queued.await.unwrap(), Some(2));
-        assert!(!checks.is_full());
+        assert!(!verifier.is_full());
     }
 }

@@ -1,4 +1,4 @@
-//! Frames out: unmasked, whole, never compressed.
+//! Frame encoder. Output is never masked, fragmented or compressed.
 
 use super::MAX_CONTROL_PAYLOAD;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ fn head(opcode: OpCode, payload: usize, out: &mut Vec<u8>) {
     let _ = header.format(payload as u64, out);
 }
 
-/// The header of a frame that holds a whole message of `payload` bytes.
+/// The header of an unfragmented message of `payload` bytes.
 pub(crate) fn data_frame_head(kind: Data, payload: usize) -> Bytes {
     let mut out = Vec::with_capacity(10);
     head(OpCode::Data(kind), payload, &mut out);
@@ -33,12 +33,12 @@ pub(crate) fn ping_frame() -> Bytes {
     control(Control::Ping, &[])
 }
 
-/// The answer to a ping that carried `payload`.
+/// The reply to a ping with this payload.
 pub(crate) fn pong_frame(payload: &[u8]) -> Bytes {
     control(Control::Pong, payload)
 }
 
-/// A close, with a code and a reason or with nothing.
+/// A close frame with an optional code and reason.
 pub(crate) fn close_frame(code: Option<(u16, &str)>) -> Bytes {
     let mut payload = Vec::new();
     if let Some((code, reason)) = code {

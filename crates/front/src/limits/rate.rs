@@ -3,24 +3,23 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A steady rate and what may come at once.
+/// The parameters of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Rate {
-    /// What is given back each second.
+    /// Tokens added per second.
     pub per_second: u32,
-    /// What a bucket that has been left alone holds.
+    /// The bucket's capacity.
     pub burst: u32,
 }
 
-/// What is left of a [`Rate`]. May be overdrawn: what came is counted after it came, and
-/// the next is waited for.
+/// The balance can be negative, because input is charged after it is read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bucket {
+pub(crate) struct TokenBucket {
     level: f64,
     at: Instant,
 }
 
-impl Bucket {
+impl TokenBucket {
     /// A full bucket.
     pub(crate) fn full(rate: Rate, now: Instant) -> Self {
         Self {
@@ -35,13 +34,13 @@ impl Bucket {
         self.at = self.at.max(now);
     }
 
-    /// Counts `amount`, whether or not it is there.
+    /// Charges `amount`, even if that overdraws the bucket.
     pub(crate) fn spend(&mut self, rate: Rate, now: Instant, amount: usize) {
         self.refill(rate, now);
         self.level -= amount as f64;
     }
 
-    /// Counts one, if it is there.
+    /// Takes one token if available.
     pub(crate) fn try_take(&mut self, rate: Rate, now: Instant) -> bool {
         self.refill(rate, now);
         if self.level < 1.0 {
@@ -58,13 +57,13 @@ impl Bucket {
         if then.level >= 0.0 {
             return None;
         }
-        // A rate of nothing gives nothing back, but the wait has to be a duration.
+        // Avoid dividing by a zero rate.
         let seconds = -then.level / f64::from(rate.per_second.max(1));
-        // A little over, so that it isn't overdrawn by a rounding error then.
+        // The extra millisecond covers rounding errors.
         Some(Duration::from_secs_f64(seconds) + Duration::from_millis(1))
     }
 
-    /// Whether it holds all it can: nothing is lost by forgetting it.
+    /// A full bucket can be discarded without losing state.
     pub(crate) fn is_full(&self, rate: Rate, now: Instant) -> bool {
         let mut then = *self;
         then.refill(rate, now);
@@ -83,9 +82,9 @@ mod tests {
     };
 
     #[test]
-    fn a_burst_passes_and_then_the_rate() {
+    fn the_rate_applies_after_the_burst() {
         let start = Instant::now();
-        let mut bucket = Bucket::full(RATE, start);
+        let mut bucket = TokenBucket::full(RATE, start);
         for _ in 0..100 {
             assert!(bucket.try_take(RATE, start));
         }
@@ -97,9 +96,9 @@ mod tests {
     }
 
     #[test]
-    fn an_overdrawn_bucket_says_how_long() {
+    fn an_overdrawn_bucket_reports_the_delay() {
         let start = Instant::now();
-        let mut bucket = Bucket::full(RATE, start);
+        let mut bucket = TokenBucket::full(RATE, start);
         bucket.spend(RATE, start, 100);
         assert_eq!(bucket.wait(RATE, start), None);
         bucket.spend(RATE, start, 20);
@@ -109,9 +108,9 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_left_alone_is_full_again() {
+    fn an_idle_bucket_refills() {
         let start = Instant::now();
-        let mut bucket = Bucket::full(RATE, start);
+        let mut bucket = TokenBucket::full(RATE, start);
         bucket.spend(RATE, start, 50);
         assert!(!bucket.is_full(RATE, start + Duration::from_secs(4)));
         assert!(bucket.is_full(RATE, start + Duration::from_secs(6)));
@@ -119,11 +118,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_more_is_taken_than_burst_and_rate_give(
+        fn usage_never_exceeds_burst_plus_rate(
             steps in prop::collection::vec((0u64..500, 1usize..30), 1..200),
         ) {
             let start = Instant::now();
-            let mut bucket = Bucket::full(RATE, start);
+            let mut bucket = TokenBucket::full(RATE, start);
             let mut passed = 0;
             let mut taken = 0;
             for (wait, tries) in steps {

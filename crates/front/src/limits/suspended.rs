@@ -1,17 +1,16 @@
-//! Addresses that an operator shut out.
+//! Addresses suspended by the operator.
 
-use crate::address::AddressKey;
+use crate::limits::address::AddressKey;
 use std::collections::HashSet;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Addresses that are let in nowhere: no socket, no answer, and what they have open is closed.
-/// Clones are one list.
+/// Addresses whose requests are refused and whose sockets are closed. Clones share the set.
 #[derive(Clone, Debug, Default)]
 pub struct SuspendedAddresses(Arc<watch::Sender<HashSet<AddressKey>>>);
 
 impl SuspendedAddresses {
-    /// Suspends these and no others.
+    /// Replaces the set.
     pub fn set(&self, addresses: impl IntoIterator<Item = AddressKey>) {
         let addresses = addresses.into_iter().collect();
         self.0.send_if_modified(|known| {
@@ -26,7 +25,7 @@ impl SuspendedAddresses {
         self.0.borrow().contains(&address)
     }
 
-    /// Tells of every change from now on.
+    /// Subscribes to changes.
     pub(crate) fn changes(&self) -> watch::Receiver<HashSet<AddressKey>> {
         self.0.subscribe()
     }

@@ -3,11 +3,11 @@
 //! While the space's owner is unavailable, the handshake is held instead of refused. That
 //! depends only on the shard, so it does not reveal whether the space exists.
 
-use crate::door::{Claim, fresh_nonce, space_to_ask};
-use crate::frame::Incoming;
+use crate::connection::peer::{Disconnect, DropReason, Event, Peer};
+use crate::connection::proof::{Claim, fresh_nonce, lookup_id};
 use crate::metrics::GaugeGuard;
-use crate::peer::{End, Peer, Turn, Why};
 use crate::routing::Route;
+use crate::websocket::frame::Incoming;
 use futures::FutureExt;
 use link::{ReadPolicy, ToWorker};
 use minca_sync::close::Close;
@@ -25,7 +25,7 @@ use tokio::time::Instant;
 const HELD_AFTER: Duration = Duration::from_secs(1);
 
 /// Runs the handshake and counts its result. On success the welcome is queued.
-pub(crate) async fn run<S>(peer: &mut Peer<S>, target: String) -> Result<Route, End>
+pub(crate) async fn run<S>(peer: &mut Peer<S>, target: String) -> Result<Route, Disconnect>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -33,13 +33,13 @@ where
     let _gauge = shared.metrics.socket_in("handshake");
     let result = tokio::select! {
         result = admit(peer, &target) => result,
-        () = shared.shutdown_grace_elapsed() => Err(End::close(Close::ShuttingDown)),
+        () = shared.shutdown_grace_elapsed() => Err(Disconnect::close(Close::ShuttingDown)),
     };
     let (label, result) = match result {
         Ok(Ok(route)) => ("admitted", Ok(route)),
         Ok(Err(code)) => (
             "by_worker",
-            Err(End::Close {
+            Err(Disconnect::Close {
                 code,
                 after_output: false,
             }),
@@ -51,7 +51,7 @@ where
 }
 
 /// The inner error is the close code with which the worker refused the peer.
-async fn admit<S>(peer: &mut Peer<S>, target: &str) -> Result<Result<Route, u16>, End>
+async fn admit<S>(peer: &mut Peer<S>, target: &str) -> Result<Result<Route, u16>, Disconnect>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -61,10 +61,10 @@ where
 
     // Steps 1 and 2.
     let Target::Peer { space: requested } = Target::read(target) else {
-        return Err(End::close(Close::MissingSpace));
+        return Err(Disconnect::close(Close::MissingSpace));
     };
-    let nonce = fresh_nonce().ok_or(End::close(Close::InternalError))?;
-    let space = space_to_ask(&requested);
+    let nonce = fresh_nonce().ok_or(Disconnect::close(Close::InternalError))?;
+    let space = lookup_id(&requested);
     let mut read_key = None;
     if !shared.hide_read_key
         && let ReadPolicy::Private { read_key: key } =
@@ -83,23 +83,23 @@ where
 
     // Steps 5 and 6. The key may have changed since the challenge.
     let claim = Claim {
-        hello: hello.map_err(End::close)?,
+        hello: hello.map_err(Disconnect::close)?,
         space: requested,
         nonce,
-        answer: hold(peer, deadline, router.lookup(space)).await?,
+        policy: hold(peer, deadline, router.lookup(space)).await?,
     };
     let host = Arc::clone(&shared);
     let verify = move || claim.check(&host.identity);
-    let verify = shared.checks.run(peer.place.is_pending(), verify);
+    let verify = shared.verifier.run(peer.permit.is_pending(), verify);
     let proof = drive(peer, verify, false, deadline).await?;
     let proof = proof
-        .ok_or(End::close(Close::TryAgainLater))?
-        .ok_or(End::close(Close::InternalError))?
-        .map_err(End::close)?;
+        .ok_or(Disconnect::close(Close::TryAgainLater))?
+        .ok_or(Disconnect::close(Close::InternalError))?
+        .map_err(Disconnect::close)?;
 
     // The worker performs steps 7 to 9.
-    let address = shared.address_hasher.id(peer.place.address);
-    let mailbox = Arc::clone(&peer.place.mailbox);
+    let address = shared.address_hasher.id(peer.permit.address);
+    let mailbox = Arc::clone(&peer.permit.mailbox);
     let admission = router.admit(space, mailbox, |connection| ToWorker::Admit {
         connection,
         space,
@@ -109,26 +109,26 @@ where
     });
     let admission = hold(peer, deadline, admission).await?;
     if admission.is_ok() {
-        peer.place.clear_pending();
+        peer.permit.clear_pending();
         peer.socket.decoder.admitted(shared.limits.message);
         peer.socket.queue_text(proof.welcome);
-        peer.place.mailbox.open();
+        peer.permit.mailbox.open();
     }
     Ok(admission)
 }
 
 /// The first complete message, or [`Close::NoHello`] after `timeout`.
-async fn first_message<S>(peer: &mut Peer<S>, timeout: Duration) -> Result<Incoming, End>
+async fn first_message<S>(peer: &mut Peer<S>, timeout: Duration) -> Result<Incoming, Disconnect>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let deadline = Instant::now() + timeout;
     loop {
-        if let Turn::Message(message) = peer.turn(true, 0, None, Some(deadline)).await? {
+        if let Event::Message(message) = peer.next_event(true, 0, None, Some(deadline)).await? {
             return Ok(message);
         }
         if Instant::now() >= deadline {
-            return Err(End::close(Close::NoHello));
+            return Err(Disconnect::close(Close::NoHello));
         }
     }
 }
@@ -138,7 +138,7 @@ async fn hold<S, T>(
     peer: &mut Peer<S>,
     deadline: Instant,
     reply: impl Future<Output = T>,
-) -> Result<T, End>
+) -> Result<T, Disconnect>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -148,11 +148,11 @@ where
         return Ok(value);
     }
     // Held handshakes accumulate during a failover, and must not displace those of healthy shards.
-    peer.place.clear_pending();
+    peer.permit.clear_pending();
     let _gauge = GaugeGuard::new(peer.shared.metrics.held_handshakes.clone());
     // Reading detects a device that gave up. Admitting it later would replace its newer socket.
     let value = drive(peer, reply, true, deadline).await?;
-    value.ok_or(End::close(Close::TryAgainLater))
+    value.ok_or(Disconnect::close(Close::TryAgainLater))
 }
 
 /// Services the socket while awaiting `future`; `None` at `deadline`. With `may_read`, reads up to
@@ -162,7 +162,7 @@ async fn drive<S, T>(
     future: impl Future<Output = T>,
     may_read: bool,
     deadline: Instant,
-) -> Result<Option<T>, End>
+) -> Result<Option<T>, Disconnect>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -172,14 +172,14 @@ where
         let event = tokio::select! {
             biased;
             value = &mut future => return Ok(Some(value)),
-            event = peer.turn(reading, 0, None, Some(deadline)) => event,
+            event = peer.next_event(reading, 0, None, Some(deadline)) => event,
         };
         match event {
-            Ok(Turn::Message(message)) => peer.early_message = Some(message),
+            Ok(Event::Message(message)) => peer.early_message = Some(message),
             Ok(_) => {}
             // The worker admitted the socket and closed it at once. The welcome is still due.
             Err(
-                end @ End::Close {
+                end @ Disconnect::Close {
                     after_output: true, ..
                 },
             ) => {
@@ -192,11 +192,11 @@ where
 }
 
 /// The `result` label of `minca_host_handshakes_total` for a failed handshake.
-fn result_label(end: End) -> &'static str {
+fn result_label(end: Disconnect) -> &'static str {
     let code = match end {
-        End::ByPeer(_) | End::Ended(Why::Left) => return "left",
-        End::Ended(_) => return "failed",
-        End::Close { code, .. } => code,
+        Disconnect::ByPeer(_) | Disconnect::Dropped(DropReason::Left) => return "left",
+        Disconnect::Dropped(_) => return "failed",
+        Disconnect::Close { code, .. } => code,
     };
     let results = [
         (Close::MissingSpace, "no_space"),

@@ -103,7 +103,7 @@ impl Rejector {
         let response = format!(
             "HTTP/1.1 {status}\r\nRetry-After: {}\r\n{}Connection: close\r\nContent-Length: 0\r\n\r\n",
             self.retry_after.as_secs(),
-            crate::cors::RAW_HEADERS,
+            crate::http::cors::RAW_HEADERS,
         );
         tokio::spawn(timeout(REJECTION_TIMEOUT, async move {
             let _permit = permit;

@@ -1,6 +1,6 @@
-//! The decoder against tungstenite's, and against anything.
+//! Property tests of the codec, and differential tests against tungstenite.
 
-use super::{Decoder, FrameFault, Incoming};
+use super::{Decoder, FrameError, Incoming};
 use bytes::Bytes;
 use proptest::prelude::*;
 use tungstenite::Message;
@@ -18,25 +18,25 @@ struct Sent {
     payload: Vec<u8>,
 }
 
-/// Frames that follow the rules: messages in fragments, control frames between them.
-fn lawful_frames() -> impl Strategy<Value = Vec<Sent>> {
+/// Valid fragmented messages, interleaved with control frames.
+fn valid_frames() -> impl Strategy<Value = Vec<Sent>> {
     let fragments = prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 1..5);
     let control = prop::option::of((any::<bool>(), prop::collection::vec(any::<u8>(), 0..125)));
     let message = (fragments, control).prop_map(|(fragments, control)| {
         let last = fragments.len() - 1;
         let mut frames = Vec::new();
-        for (place, payload) in fragments.into_iter().enumerate() {
-            let kind = if place == 0 {
+        for (permit, payload) in fragments.into_iter().enumerate() {
+            let kind = if permit == 0 {
                 Data::Binary
             } else {
                 Data::Continue
             };
             frames.push(Sent {
                 opcode: OpCode::Data(kind),
-                is_final: place == last,
+                is_final: permit == last,
                 payload,
             });
-            if place == 0
+            if permit == 0
                 && let Some((is_ping, payload)) = &control
             {
                 let kind = if *is_ping {
@@ -77,7 +77,7 @@ fn decode(
     decoder: &mut Decoder,
     bytes: &[u8],
     pieces: &[usize],
-) -> Result<Vec<Incoming>, FrameFault> {
+) -> Result<Vec<Incoming>, FrameError> {
     let mut decoded = Vec::new();
     let mut sizes = pieces.iter().copied().chain(std::iter::repeat(bytes.len()));
     let mut rest = bytes;
@@ -97,8 +97,8 @@ fn decode(
     Ok(decoded)
 }
 
-/// What tungstenite makes of the bytes.
-fn second_opinion(bytes: &[u8]) -> (Vec<Incoming>, bool) {
+/// Decodes with tungstenite.
+fn reference_decode(bytes: &[u8]) -> (Vec<Incoming>, bool) {
     let stream = std::io::Cursor::new(Vec::new());
     let config = WebSocketConfig::default()
         .max_message_size(Some(LIMIT))
@@ -113,7 +113,7 @@ fn second_opinion(bytes: &[u8]) -> (Vec<Incoming>, bool) {
             Ok(Message::Ping(payload)) => Incoming::Ping(payload),
             Ok(Message::Pong(_)) => Incoming::Pong,
             Ok(Message::Close(_) | Message::Frame(_)) => return (read, true),
-            // What the pongs are written to is the stream that is read.
+            // Pongs are written to the input stream.
             Err(tungstenite::Error::Protocol(
                 tungstenite::error::ProtocolError::ResetWithoutClosingHandshake,
             )) => return (read, true),
@@ -124,12 +124,12 @@ fn second_opinion(bytes: &[u8]) -> (Vec<Incoming>, bool) {
 
 proptest! {
     #[test]
-    fn messages_come_out_as_tungstenite_puts_them_together(
-        frames in lawful_frames(),
+    fn reassembly_matches_tungstenite(
+        frames in valid_frames(),
         mask in any::<[u8; 4]>(),
         pieces in prop::collection::vec(1usize..400, 0..40),
     ) {
-        // tungstenite takes no pings here: it would answer into what it reads.
+        // Omit pings, because tungstenite would write pongs into its own input.
         let frames: Vec<Sent> = frames
             .into_iter()
             .filter(|frame| frame.opcode != OpCode::Control(Control::Ping))
@@ -137,14 +137,14 @@ proptest! {
         let bytes = written(&frames, mask);
         let mut decoder = Decoder::new(LIMIT);
         let decoded = decode(&mut decoder, &bytes, &pieces).unwrap();
-        prop_assert_eq!(second_opinion(&bytes), (decoded, true));
-        prop_assert!(!decoder.is_amid());
-        prop_assert_eq!(decoder.kept(), 0);
+        prop_assert_eq!(reference_decode(&bytes), (decoded, true));
+        prop_assert!(!decoder.is_partial());
+        prop_assert_eq!(decoder.buffered_bytes(), 0);
     }
 
     #[test]
-    fn pings_and_messages_come_out_in_order_whole(
-        frames in lawful_frames(),
+    fn pings_and_messages_are_decoded_in_order(
+        frames in valid_frames(),
         mask in any::<[u8; 4]>(),
         pieces in prop::collection::vec(1usize..400, 0..40),
     ) {
@@ -170,7 +170,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_neither_panic_nor_are_kept_beyond_the_limit(
+    fn arbitrary_input_never_panics_or_exceeds_the_limit(
         bytes in prop::collection::vec(
             prop_oneof![Just(0x82u8), Just(0x02), Just(0x80), Just(0x00), Just(0x81), any::<u8>()],
             0..3000,
@@ -183,8 +183,8 @@ proptest! {
             decoder.admitted(LIMIT);
         }
         let whole = decode(&mut decoder, &bytes, &[]);
-        prop_assert!(decoder.kept() <= LIMIT);
-        // However the stream is cut, the same comes of it.
+        prop_assert!(decoder.buffered_bytes() <= LIMIT);
+        // The result does not depend on how the input is split.
         let mut decoder = Decoder::new(LIMIT);
         if admitted {
             decoder.admitted(LIMIT);
@@ -193,21 +193,21 @@ proptest! {
     }
 
     #[test]
-    fn the_sum_of_fragments_counts_at_the_header_that_goes_over(
+    fn oversized_fragments_are_rejected_at_the_header(
         sizes in prop::collection::vec(0usize..900, 1..8),
     ) {
         let mut decoder = Decoder::new(LIMIT);
         let mut sum = 0;
-        for (place, size) in sizes.into_iter().enumerate() {
-            let kind = if place == 0 { Data::Binary } else { Data::Continue };
+        for (permit, size) in sizes.into_iter().enumerate() {
+            let kind = if permit == 0 { Data::Binary } else { Data::Continue };
             let frame = Sent { opcode: OpCode::Data(kind), is_final: false, payload: vec![0; size] };
             let bytes = written(&[frame], [0; 4]);
             let head = bytes.len() - size;
             sum += size;
             let fed = decode(&mut decoder, &bytes[..head], &[]);
             if sum > LIMIT {
-                prop_assert_eq!(fed, Err(FrameFault::TooBig));
-                prop_assert!(decoder.kept() <= LIMIT);
+                prop_assert_eq!(fed, Err(FrameError::TooBig));
+                prop_assert!(decoder.buffered_bytes() <= LIMIT);
                 return Ok(());
             }
             prop_assert_eq!(fed, Ok(vec![]));
@@ -223,7 +223,11 @@ fn an_announced_length_reserves_nothing() {
     bytes.push(0);
     let mut used = 0;
     assert_eq!(decoder.feed(&mut bytes, &mut used), Ok(None));
-    assert!(decoder.kept() <= 4096, "{}", decoder.kept());
+    assert!(
+        decoder.buffered_bytes() <= 4096,
+        "{}",
+        decoder.buffered_bytes()
+    );
 }
 
 #[test]
@@ -235,15 +239,15 @@ fn text_is_kept_before_admission_only() {
     };
     let bytes = written(&[frame], [7; 4]);
     let mut decoder = Decoder::new(LIMIT);
-    let kept = decode(&mut decoder, &bytes, &[]);
-    assert_eq!(kept, Ok(vec![Incoming::Text("hello".into())]));
+    let buffer = decode(&mut decoder, &bytes, &[]);
+    assert_eq!(buffer, Ok(vec![Incoming::Text("hello".into())]));
     decoder.admitted(LIMIT);
     let dropped = decode(&mut decoder, &bytes, &[]);
     assert_eq!(dropped, Ok(vec![Incoming::Text(Bytes::new())]));
 }
 
 #[test]
-fn a_decoder_that_discards_passes_over_what_was_too_big_and_finds_the_close() {
+fn a_discarding_decoder_skips_an_oversized_message_and_finds_the_close() {
     let big = Sent {
         opcode: OpCode::Data(Data::Binary),
         is_final: true,
@@ -257,7 +261,7 @@ fn a_decoder_that_discards_passes_over_what_was_too_big_and_finds_the_close() {
     let mut bytes = written(&[big, close], [9; 4]);
     let mut decoder = Decoder::new(LIMIT);
     let mut used = 0;
-    assert_eq!(decoder.feed(&mut bytes, &mut used), Err(FrameFault::TooBig));
+    assert_eq!(decoder.feed(&mut bytes, &mut used), Err(FrameError::TooBig));
     decoder.discard();
     let rest = bytes.split_off(used);
     let found = decode(&mut decoder, &rest, &[100]);
@@ -268,12 +272,11 @@ fn a_decoder_that_discards_passes_over_what_was_too_big_and_finds_the_close() {
             Incoming::Close(Some(1000))
         ])
     );
-    assert_eq!(decoder.kept(), 0);
+    assert_eq!(decoder.buffered_bytes(), 0);
 }
 
-/// Frames are what tungstenite's client side reads.
 #[test]
-fn what_the_host_writes_a_client_reads() {
+fn tungstenite_decodes_our_frames() {
     let mut bytes = Vec::new();
     for size in [0, 125, 126, 65_535, 65_536] {
         bytes.extend_from_slice(&super::data_frame_head(Data::Binary, size));
@@ -297,9 +300,9 @@ fn what_the_host_writes_a_client_reads() {
 }
 
 #[test]
-fn a_long_message_is_moved_while_it_is_short_only() {
+fn a_large_buffer_is_not_reallocated() {
     const LONG: u32 = 16 << 20;
-    // Doesn't end where a buffer would be full.
+    // Not aligned with any buffer capacity.
     const PART: u32 = 33_000;
     let mut decoder = Decoder::new(LONG as usize);
     let mut head = vec![0x82, 0xff, 0, 0, 0, 0];
@@ -309,19 +312,22 @@ fn a_long_message_is_moved_while_it_is_short_only() {
     let mut rooms = std::collections::BTreeSet::new();
     let mut came_so_far = 0;
     for _ in 1..LONG / PART {
-        let came = decode(&mut decoder, &vec![0; PART as usize], &[]);
-        assert!(came.unwrap().is_empty());
-        rooms.insert(decoder.room());
-        // Room that nothing came into yet isn't counted.
+        let record_read = decode(&mut decoder, &vec![0; PART as usize], &[]);
+        assert!(record_read.unwrap().is_empty());
+        rooms.insert(decoder.capacity());
+        // Untouched capacity is not counted.
         came_so_far += PART as usize;
-        assert!(decoder.kept() <= (2 * came_so_far).max(4 << 10));
+        assert!(decoder.buffered_bytes() <= (2 * came_so_far).max(4 << 10));
     }
-    let long: Vec<usize> = rooms.into_iter().filter(|room| *room > 1 << 20).collect();
+    let long: Vec<usize> = rooms
+        .into_iter()
+        .filter(|capacity| *capacity > 1 << 20)
+        .collect();
     assert_eq!(long, [LONG as usize]);
 }
 
 #[test]
-fn a_message_in_many_small_frames_is_moved_few_times() {
+fn many_small_frames_cause_few_reallocations() {
     let mut decoder = Decoder::new(1 << 20);
     let mut weighed = std::collections::BTreeSet::new();
     for number in 0..100_000_u32 {
@@ -329,7 +335,7 @@ fn a_message_in_many_small_frames_is_moved_few_times() {
         let mut frame = [opcode, 0x81, 0, 0, 0, 0, 7];
         let mut used = 0;
         assert!(decoder.feed(&mut frame, &mut used).unwrap().is_none());
-        weighed.insert(decoder.kept());
+        weighed.insert(decoder.buffered_bytes());
     }
     assert!(weighed.len() < 20, "{} sizes", weighed.len());
     let largest = weighed.last().copied().unwrap();

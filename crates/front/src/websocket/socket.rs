@@ -1,11 +1,9 @@
-//! A WebSocket over a stream: bytes in and out, driven by whoever polls it.
-//!
-//! Holds no buffer while nothing is under way: one is made for what can be read.
+//! A poll-based WebSocket over a byte stream. An idle socket holds no buffers.
 
-use crate::frame::{
-    Decoder, FrameFault, Incoming, close_frame, data_frame_head, ping_frame, pong_frame,
+use crate::connection::mailbox::Mailbox;
+use crate::websocket::frame::{
+    Decoder, FrameError, Incoming, close_frame, data_frame_head, ping_frame, pong_frame,
 };
-use crate::mailbox::Mailbox;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -15,10 +13,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::poll_read_buf;
 use tungstenite::protocol::frame::coding::Data;
 
-/// The most read at once beyond the end of the frame under way, and of that frame.
-const READ_AT_ONCE: usize = 16 << 10;
-const OF_FRAME_AT_ONCE: usize = 16 << 10;
-pub(crate) const MOST_READ: usize = OF_FRAME_AT_ONCE + READ_AT_ONCE;
+/// Maximum bytes per read beyond the current frame.
+const MAX_READ_AHEAD: usize = 16 << 10;
+const MAX_FRAME_READ: usize = 16 << 10;
+pub(crate) const MAX_READ: usize = MAX_FRAME_READ + MAX_READ_AHEAD;
 
 pub(crate) struct Socket<S> {
     io: S,
@@ -26,8 +24,8 @@ pub(crate) struct Socket<S> {
     /// Read and not yet decoded, from `unread_from` on.
     unread: Vec<u8>,
     unread_from: usize,
-    writing: Option<Writing>,
-    /// What the next pong answers: the newest ping (RFC 6455 §5.5.3).
+    writing: Option<OutgoingFrame>,
+    /// The payload of the latest unanswered ping (RFC 6455 §5.5.3).
     pong: Option<Bytes>,
     ping: bool,
     texts: VecDeque<Bytes>,
@@ -37,8 +35,8 @@ pub(crate) struct Socket<S> {
     faulted: bool,
 }
 
-/// A frame on its way out.
-struct Writing {
+/// A partially written frame.
+struct OutgoingFrame {
     head: Bytes,
     payload: Bytes,
     at: usize,
@@ -46,17 +44,17 @@ struct Writing {
     from_worker: bool,
 }
 
-/// What a write achieved.
+/// The result of one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Sent {
-    /// Bytes the stream took.
+pub(crate) struct WriteProgress {
+    /// Bytes written.
     pub(crate) bytes: usize,
-    /// The size of a worker's message that is now wholly written.
+    /// The size of the worker's message that this write completed, if any.
     pub(crate) message: Option<usize>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
-    /// A socket over `io`, of which `unread` was already read.
+    /// `unread` holds bytes already read from `io`.
     pub(crate) fn new(io: S, unread: Vec<u8>, message_limit: usize) -> Self {
         Self {
             io,
@@ -74,8 +72,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         }
     }
 
-    /// Decodes the next message or control frame from what was read.
-    pub(crate) fn next_incoming(&mut self) -> Result<Option<Incoming>, FrameFault> {
+    /// Decodes the next buffered message or control frame.
+    pub(crate) fn next_incoming(&mut self) -> Result<Option<Incoming>, FrameError> {
         if self.unread.is_empty() {
             return Ok(None);
         }
@@ -85,34 +83,32 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             .feed(&mut self.unread[self.unread_from..], &mut used);
         self.unread_from += used;
         if self.unread_from == self.unread.len() {
-            self.forget_unread();
+            self.clear_input();
         }
-        // A message too big can be passed over; after any other fault nobody knows where
-        // the next frame begins.
-        self.broken |= matches!(fed, Err(FrameFault::Protocol | FrameFault::NotUtf8));
+        // An oversized message can be skipped. Any other error loses the frame boundary.
+        self.broken |= matches!(fed, Err(FrameError::Protocol | FrameError::NotUtf8));
         self.faulted |= fed.is_err();
         fed
     }
 
-    fn forget_unread(&mut self) {
+    fn clear_input(&mut self) {
         self.unread = Vec::new();
         self.unread_from = 0;
     }
 
-    /// Reads some bytes: how many, 0 at the stream's end. Called only when all that was
-    /// read before is decoded.
+    /// Returns the number of bytes read, 0 at EOF. All earlier input must have been decoded.
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let of_frame = self.decoder.lacks().min(OF_FRAME_AT_ONCE);
-        let mut unread = Vec::with_capacity(of_frame + READ_AT_ONCE);
+        let of_frame = self.decoder.remaining_frame_bytes().min(MAX_FRAME_READ);
+        let mut unread = Vec::with_capacity(of_frame + MAX_READ_AHEAD);
         let count = ready!(poll_read_buf(Pin::new(&mut self.io), cx, &mut unread))?;
-        // It may lie here for long, where the peer has said too much already.
+        // Under backpressure this buffer can be long-lived.
         unread.shrink_to_fit();
         self.unread = unread;
         Poll::Ready(Ok(count))
     }
 
-    /// Throws away what came: ready with whether there was a close among it, with an error
-    /// at the stream's end. The decoder is to discard.
+    /// Discards input and returns whether it contained a close frame. EOF is an error. The decoder
+    /// must be discarding.
     pub(crate) fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         while !self.broken {
             match self.next_incoming() {
@@ -121,30 +117,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 Ok(None) => break,
             }
         }
-        self.forget_unread();
+        self.clear_input();
         match ready!(self.poll_read(cx))? {
             0 => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
             _ => Poll::Ready(Ok(false)),
         }
     }
 
-    /// Whether something came that could not be taken.
+    /// Whether the decoder has rejected any input.
     pub(crate) fn is_faulted(&self) -> bool {
         self.faulted
     }
 
-    /// Whether all that was read is decoded.
+    /// Whether all buffered input is decoded.
     pub(crate) fn is_drained(&self) -> bool {
         self.unread.is_empty()
     }
 
-    /// Ready when the stream took something; pending while it takes nothing or there is
-    /// nothing to write.
+    /// Ready after a write. Pending if the stream is full or there is no output.
     pub(crate) fn poll_send(
         &mut self,
         cx: &mut Context<'_>,
         mailbox: &Mailbox,
-    ) -> Poll<io::Result<Sent>> {
+    ) -> Poll<io::Result<WriteProgress>> {
         if self.writing.is_none() {
             self.writing = self.next_frame(mailbox);
         }
@@ -160,29 +155,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             IoSlice::new(&frame.head[in_head..]),
             IoSlice::new(&frame.payload[frame.at - in_head..]),
         ];
-        let taken = ready!(Pin::new(&mut self.io).poll_write_vectored(cx, &parts))?;
-        if taken == 0 {
+        let written = ready!(Pin::new(&mut self.io).poll_write_vectored(cx, &parts))?;
+        if written == 0 {
             return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
         }
         self.flushed = false;
-        frame.at += taken;
+        frame.at += written;
         if frame.at < frame.head.len() + frame.payload.len() {
-            return Poll::Ready(Ok(Sent {
-                bytes: taken,
+            return Poll::Ready(Ok(WriteProgress {
+                bytes: written,
                 message: None,
             }));
         }
         let message = frame.from_worker.then_some(frame.payload.len());
         self.writing = None;
-        Poll::Ready(Ok(Sent {
-            bytes: taken,
+        Poll::Ready(Ok(WriteProgress {
+            bytes: written,
             message,
         }))
     }
 
-    /// Pongs and pings go before what waits, a close after it.
-    fn next_frame(&mut self, mailbox: &Mailbox) -> Option<Writing> {
-        let alone = |head| Writing {
+    /// Pongs and pings precede queued messages, and a close frame follows them.
+    fn next_frame(&mut self, mailbox: &Mailbox) -> Option<OutgoingFrame> {
+        let alone = |head| OutgoingFrame {
             head,
             payload: Bytes::new(),
             at: 0,
@@ -195,7 +190,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             return Some(alone(ping_frame()));
         }
         if let Some(payload) = self.texts.pop_front() {
-            return Some(Writing {
+            return Some(OutgoingFrame {
                 head: data_frame_head(Data::Text, payload.len()),
                 payload,
                 at: 0,
@@ -203,7 +198,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             });
         }
         if let Some(payload) = mailbox.next_outgoing() {
-            return Some(Writing {
+            return Some(OutgoingFrame {
                 head: data_frame_head(Data::Binary, payload.len()),
                 payload,
                 at: 0,
@@ -213,7 +208,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.close.take().map(alone)
     }
 
-    /// Whether anything waits to be written, the mailbox aside.
+    /// Whether there is unwritten output, excluding the mailbox.
     pub(crate) fn has_output(&self) -> bool {
         self.writing.is_some()
             || self.pong.is_some()
@@ -235,19 +230,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.pong = Some(payload);
     }
 
-    /// Queues the close that ends what this side says.
+    /// Queues the close frame.
     pub(crate) fn queue_close(&mut self, code: Option<(u16, &str)>) {
         self.close = Some(close_frame(code));
     }
 
-    /// Drops what waits, but for a frame already begun.
-    pub(crate) fn forget_output(&mut self) {
+    /// Discards queued output, except a partially written frame.
+    pub(crate) fn discard_output(&mut self) {
         self.pong = None;
         self.ping = false;
         self.texts = VecDeque::new();
     }
 
-    /// Says that nothing more will be written.
+    /// Shuts down the write half.
     pub(crate) fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.io).poll_shutdown(cx)
     }

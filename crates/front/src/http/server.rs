@@ -1,10 +1,10 @@
-//! HTTP on the host's port (04 §3), up to the point where a socket becomes a WebSocket.
+//! Serves HTTP on the public port (04 §3), up to the WebSocket upgrade.
 
-use crate::address::AddressKey;
-use crate::cors;
-use crate::places::{NoPlace, Place};
+use crate::http::cors;
+use crate::http::upgrade::{is_websocket_request, validate};
+use crate::limits::address::AddressKey;
+use crate::limits::sockets::{Rejection, SocketPermit};
 use crate::shared::{Phase, Shared};
-use crate::upgrade::{asks_for_websocket, examine};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -19,48 +19,48 @@ use hyper::ext::ReasonPhrase;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 use tower::ServiceExt as _;
 
-/// The longest request target; a longer one is `414`.
+/// Maximum request target size in bytes; above it `414`.
 const MAX_TARGET: usize = 2048;
 
-/// The most a request's headers may weigh; more is `431`.
+/// Maximum total header size in bytes; above it `431`.
 const MAX_HEADERS: usize = 16 << 10;
 
-/// What hyper reads of a request's head at most: target and headers, and what stands
-/// around them.
+/// hyper's limit on the request line and headers together.
 const MAX_HEAD: usize = MAX_HEADERS + MAX_TARGET + 64;
 
-/// After a request was refused half read: how long what still comes is thrown away, so
-/// that the answer isn't overtaken by a reset.
+/// How long input is discarded after refusing a partly read request, so that a reset does not
+/// overtake the response.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Set in a response's extensions: what `minca_host_http_requests_total` calls its route.
+/// A response extension that sets the `route` label of `minca_host_http_requests_total`.
 #[derive(Clone, Copy, Debug)]
 pub struct RouteLabel(pub &'static str);
 
-/// A connection that asked for `/peer` and got it.
+/// A connection that was upgraded at `/peer`.
 pub(crate) struct Upgrade<S> {
     pub(crate) io: S,
-    /// What was read after the request.
+    /// Bytes read past the end of the request.
     pub(crate) unread: Vec<u8>,
-    pub(crate) place: Place,
+    pub(crate) permit: SocketPermit,
     /// The request's target, as sent.
     pub(crate) target: String,
 }
 
-/// What a request handler leaves for its connection.
+/// State passed from the request handler to its connection.
 #[derive(Default)]
 struct Outcome {
-    answered: bool,
-    taken: Option<(Place, String)>,
+    has_responded: bool,
+    upgraded: Option<(SocketPermit, String)>,
 }
 
 struct Connection {
@@ -72,7 +72,7 @@ struct Connection {
     outcome: Mutex<Outcome>,
 }
 
-/// The host's own plain routes, and those given besides.
+/// The built-in routes, merged with `extra`.
 pub(crate) fn routes(shared: &Arc<Shared>, extra: Option<Router>) -> Router {
     let own = Router::new()
         .route("/health", get(health))
@@ -108,8 +108,8 @@ async fn upgrade_required() -> Response<Body> {
     response
 }
 
-/// Speaks HTTP until the connection ends or becomes a WebSocket.
-pub(crate) async fn speak<S>(
+/// Serves requests until the connection ends or is upgraded.
+pub(crate) async fn serve_http<S>(
     io: S,
     from: SocketAddr,
     shared: Arc<Shared>,
@@ -118,7 +118,7 @@ pub(crate) async fn speak<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let header_wait = shared.waits.headers;
+    let header_timeout = shared.waits.headers;
     let connection = Arc::new(Connection {
         shared: Arc::clone(&shared),
         router,
@@ -128,56 +128,58 @@ where
     });
     let service = service_fn({
         let connection = Arc::clone(&connection);
-        move |request| Box::pin(answer(Arc::clone(&connection), request))
+        move |request| Box::pin(respond(Arc::clone(&connection), request))
     });
     let mut conn = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(header_wait)
+        .header_read_timeout(header_timeout)
         .max_header_size(MAX_HEAD)
         .max_buf_size(2 * MAX_HEAD)
         .serve_connection(TokioIo::new(io), service);
     let shutdown = async {
         shared.reached(Phase::Draining).await;
         // A new connection's first request is probably in flight.
-        if !connection.outcome().answered {
+        if !connection.outcome.lock().has_responded {
             shared.shutdown_grace_elapsed().await;
         }
     };
-    let patience = shared.waits.http;
+    let max_age = shared.waits.http;
     let ended = tokio::select! {
         ended = poll_fn(|cx| conn.poll_without_shutdown(cx)) => Some(ended),
         () = async {
             tokio::select! {
                 () = shutdown => {}
-                () = tokio::time::sleep(patience) => {}
+                () = tokio::time::sleep(max_age) => {}
             }
         } => {
             std::pin::Pin::new(&mut conn).graceful_shutdown();
             let rest = poll_fn(|cx| conn.poll_without_shutdown(cx));
-            timeout(patience, rest).await.ok()
+            timeout(max_age, rest).await.ok()
         }
     };
     let ended = ended?;
     let parts = conn.into_parts();
     let mut io = parts.io.into_inner();
     let outcome = {
-        let mut outcome = connection.outcome();
+        let mut outcome = connection.outcome.lock();
         std::mem::take(&mut *outcome)
     };
-    if let (Ok(()), Some((place, target))) = (&ended, outcome.taken) {
+    if let (Ok(()), Some((permit, target))) = (&ended, outcome.upgraded) {
         return Some(Upgrade {
             io,
             unread: parts.read_buf.to_vec(),
-            place,
+            permit,
             target,
         });
     }
     if let Err(error) = &ended {
         tracing::debug!(%error, "an HTTP connection failed");
-        // An idle connection that had its answer is just closed.
-        if error.is_timeout() && !outcome.answered {
+        // An idle keep-alive connection is closed without a response.
+        if error.is_timeout() && !outcome.has_responded {
             let status = StatusCode::REQUEST_TIMEOUT;
-            shared.metrics.http_answer("other", status, header_wait);
+            shared
+                .metrics
+                .record_response("other", status, header_timeout);
             let response = format!(
                 "HTTP/1.1 {status}\r\n{}Connection: close\r\nContent-Length: 0\r\n\r\n",
                 cors::RAW_HEADERS
@@ -187,8 +189,8 @@ where
     }
     let _ = timeout(LINGER, async {
         io.shutdown().await?;
-        let mut thrown_away = [0; 1024];
-        while ended.is_err() && io.read(&mut thrown_away).await? > 0 {}
+        let mut discarded = [0; 1024];
+        while ended.is_err() && io.read(&mut discarded).await? > 0 {}
         Ok::<_, std::io::Error>(())
     })
     .await;
@@ -196,10 +198,6 @@ where
 }
 
 impl Connection {
-    fn outcome(&self) -> std::sync::MutexGuard<'_, Outcome> {
-        self.outcome.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Resolved per request, because a proxy reuses one connection for many clients.
     fn client_address(&self, headers: &HeaderMap) -> AddressKey {
         let (peer, proxy) = (self.from.ip(), self.shared.trusted_proxy.as_ref());
@@ -216,7 +214,7 @@ impl Connection {
         // Direct clients were counted when their connection was accepted.
         let is_proxied = address != AddressKey::of(self.from.ip());
         let max = shared.limits.http_connections_per_address;
-        let permit = is_proxied.then(|| shared.http_per_address.take(address, max));
+        let permit = is_proxied.then(|| shared.http_per_address.try_acquire(address, max));
         if matches!(permit, Some(None)) {
             return self.too_many_requests("http_connections_per_address");
         }
@@ -227,21 +225,21 @@ impl Connection {
 
     /// A `429` with the error body that apps show to the user (08 §6.3).
     fn too_many_requests(&self, limit: &'static str) -> Response<Body> {
-        self.shared.metrics.limit_took_effect(limit);
-        let mut response = self.no_place(NoPlace::Address);
+        self.shared.metrics.record_limit(limit);
+        let mut response = self.rejection(Rejection::Address);
         let headers = response.headers_mut();
         headers.remove(CONTENT_LENGTH);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         response.map(|_| Body::from(r#"{"error":"too many requests: try again later"}"#))
     }
 
-    /// The answer to a request for a WebSocket.
+    /// Handles a WebSocket upgrade request.
     fn upgrade(&self, request: &http::request::Parts) -> Response<Body> {
         let shared = &self.shared;
         if request.uri.path() != "/peer" {
             return refusal(StatusCode::NOT_FOUND);
         }
-        let accept = match examine(request) {
+        let accept = match validate(request) {
             Ok(accept) => accept,
             Err(status) => {
                 let mut response = refusal(status);
@@ -252,26 +250,26 @@ impl Connection {
         };
         let full = [
             ("message_memory", shared.memory.is_full()),
-            ("signature_queue", shared.checks.is_full()),
+            ("signature_queue", shared.verifier.is_full()),
         ];
         for (limit, is_full) in full {
             if is_full {
-                shared.metrics.limit_took_effect(limit);
+                shared.metrics.record_limit(limit);
             }
         }
         if !self.predates_shutdown || full.iter().any(|(_, is_full)| *is_full) {
-            return self.no_place(NoPlace::Full);
+            return self.rejection(Rejection::Full);
         }
         let address = self.client_address(&request.headers);
-        let place = match shared.places.take(address, Instant::now()) {
-            Ok(place) => place,
-            Err(no_place) => return self.no_place(no_place),
+        let permit = match shared.sockets.try_acquire(address, Instant::now()) {
+            Ok(permit) => permit,
+            Err(rejection) => return self.rejection(rejection),
         };
         let target = request
             .uri
             .path_and_query()
             .map_or("", |target| target.as_str());
-        self.outcome().taken = Some((place, target.to_owned()));
+        self.outcome.lock().upgraded = Some((permit, target.to_owned()));
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         let headers = response.headers_mut();
@@ -281,10 +279,10 @@ impl Connection {
         response
     }
 
-    fn no_place(&self, no_place: NoPlace) -> Response<Body> {
-        let (status, reason) = match no_place {
-            NoPlace::Full => (StatusCode::SERVICE_UNAVAILABLE, "Node full"),
-            NoPlace::Address => (StatusCode::TOO_MANY_REQUESTS, "Too many connections"),
+    fn rejection(&self, rejection: Rejection) -> Response<Body> {
+        let (status, reason) = match rejection {
+            Rejection::Full => (StatusCode::SERVICE_UNAVAILABLE, "Node full"),
+            Rejection::Address => (StatusCode::TOO_MANY_REQUESTS, "Too many connections"),
         };
         let mut response = refusal(status);
         let extensions = response.extensions_mut();
@@ -297,7 +295,7 @@ impl Connection {
     }
 }
 
-/// A plain answer without a body, after which the connection closes.
+/// An empty response that closes the connection.
 fn refusal(status: StatusCode) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
@@ -307,15 +305,15 @@ fn refusal(status: StatusCode) -> Response<Body> {
     response
 }
 
-fn headers_weigh(headers: &HeaderMap) -> usize {
-    // Name, value, a colon, a space and the line's end.
+fn headers_size(headers: &HeaderMap) -> usize {
+    // Four bytes for the colon, space and CRLF.
     headers
         .iter()
         .map(|(name, value)| name.as_str().len() + value.len() + 4)
         .sum()
 }
 
-async fn answer(
+async fn respond(
     connection: Arc<Connection>,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
@@ -330,9 +328,9 @@ async fn answer(
         cors::preflight()
     } else if target_length > MAX_TARGET {
         refusal(StatusCode::URI_TOO_LONG)
-    } else if headers_weigh(&parts.headers) > MAX_HEADERS {
+    } else if headers_size(&parts.headers) > MAX_HEADERS {
         refusal(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
-    } else if asks_for_websocket(&parts.headers) {
+    } else if is_websocket_request(&parts.headers) {
         let mut response = connection.upgrade(&parts);
         if parts.uri.path() == "/peer" {
             response.extensions_mut().insert(RouteLabel("peer"));
@@ -344,7 +342,7 @@ async fn answer(
             .await
     };
     cors::allow_any_origin(response.headers_mut());
-    connection.outcome().answered = true;
+    connection.outcome.lock().has_responded = true;
     let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     if connection.shared.phase() >= Phase::Draining && !is_upgrade {
         let close = HeaderValue::from_static("close");
@@ -352,8 +350,8 @@ async fn answer(
     }
     let route = response.extensions().get::<RouteLabel>();
     let route = route.map_or("other", |label| label.0);
-    let took = started.elapsed();
+    let latency = started.elapsed();
     let metrics = &connection.shared.metrics;
-    metrics.http_answer(route, response.status(), took);
+    metrics.record_response(route, response.status(), latency);
     Ok(response)
 }

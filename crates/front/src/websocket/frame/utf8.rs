@@ -1,15 +1,15 @@
-//! Whether text that comes in parts is UTF-8.
+//! Incremental UTF-8 validation.
 
-/// Checks text part by part; keeps at most the three bytes of a character cut in two.
+/// Buffers at most the three bytes of a split character.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Utf8Check {
+pub(crate) struct Utf8Validator {
     cut: [u8; 4],
     cut_len: usize,
 }
 
-impl Utf8Check {
-    /// Whether all so far can still be UTF-8.
-    pub(crate) fn goes_on(&mut self, mut part: &[u8]) -> bool {
+impl Utf8Validator {
+    /// Whether the input so far is a prefix of valid UTF-8.
+    pub(crate) fn feed(&mut self, mut part: &[u8]) -> bool {
         while self.cut_len > 0 {
             let Some((&next, rest)) = part.split_first() else {
                 return true;
@@ -36,25 +36,25 @@ impl Utf8Check {
         true
     }
 
-    /// Whether the text may end here.
-    pub(crate) fn may_end(&self) -> bool {
+    /// Whether the input ends on a character boundary.
+    pub(crate) fn is_complete(&self) -> bool {
         self.cut_len == 0
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Utf8Check;
+    use super::Utf8Validator;
     use proptest::prelude::*;
 
     fn check(parts: &[&[u8]]) -> bool {
-        let mut check = Utf8Check::default();
-        parts.iter().all(|part| check.goes_on(part)) && check.may_end()
+        let mut check = Utf8Validator::default();
+        parts.iter().all(|part| check.feed(part)) && check.is_complete()
     }
 
     proptest! {
         #[test]
-        fn parts_are_utf8_when_the_whole_is(
+        fn incremental_validation_matches_std(
             text in "\\PC{0,20}",
             noise in prop::collection::vec(any::<u8>(), 0..3),
             cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..6),

@@ -1,4 +1,4 @@
-//! Whether a request is a well-formed WebSocket handshake (RFC 6455 §4.2.1, 04 §3).
+//! Validates WebSocket upgrade requests (RFC 6455 §4.2.1, 04 §3).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,12 +10,12 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, Version, request};
 use tungstenite::handshake::derive_accept_key;
 
 /// Whether the request asks for a WebSocket, well-formed or not.
-pub(crate) fn asks_for_websocket(headers: &HeaderMap) -> bool {
+pub(crate) fn is_websocket_request(headers: &HeaderMap) -> bool {
     has_token(headers, UPGRADE, "websocket")
 }
 
-/// What `Sec-WebSocket-Accept` is to say, or the status that refuses the request.
-pub(crate) fn examine(request: &request::Parts) -> Result<HeaderValue, StatusCode> {
+/// Returns the `Sec-WebSocket-Accept` value, or the status that refuses the request.
+pub(crate) fn validate(request: &request::Parts) -> Result<HeaderValue, StatusCode> {
     if request.method != Method::GET {
         return Err(StatusCode::METHOD_NOT_ALLOWED);
     }
@@ -39,7 +39,7 @@ pub(crate) fn examine(request: &request::Parts) -> Result<HeaderValue, StatusCod
     HeaderValue::from_str(&derive_accept_key(key)).map_err(|_| StatusCode::BAD_REQUEST)
 }
 
-/// The value of a header that is there once.
+/// The header's value, if it occurs exactly once.
 fn only(headers: &HeaderMap, name: HeaderName) -> Option<&[u8]> {
     let mut values = headers.get_all(name).iter();
     let value = values.next()?;
@@ -74,15 +74,15 @@ mod tests {
     }
 
     #[test]
-    fn the_rfcs_example_is_accepted_with_its_answer() {
+    fn the_rfc_example_is_accepted() {
         assert_eq!(
-            examine(&request(|_| {})),
+            validate(&request(|_| {})),
             Ok(HeaderValue::from_static("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="))
         );
     }
 
     #[test]
-    fn what_is_wrong_decides_the_status() {
+    fn invalid_requests_get_specific_statuses() {
         type Change = fn(&mut request::Parts);
         let bad = StatusCode::BAD_REQUEST;
         let cases: [(Change, StatusCode); 10] = [
@@ -104,7 +104,7 @@ mod tests {
             ),
         ];
         for (index, (change, status)) in cases.into_iter().enumerate() {
-            assert_eq!(examine(&request(change)), Err(status), "case {index}");
+            assert_eq!(validate(&request(change)), Err(status), "case {index}");
         }
     }
 

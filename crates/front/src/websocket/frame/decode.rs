@@ -1,31 +1,30 @@
-//! Frames in: bytes to messages, every limit counted before a byte is kept.
+//! Incremental frame decoder. Checks size limits before buffering.
 
 use super::MAX_CONTROL_PAYLOAD;
-use super::utf8::Utf8Check;
+use super::utf8::Utf8Validator;
 use bytes::Bytes;
 use std::io::Cursor;
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
-/// The longest header of a frame.
+/// Maximum frame header size in bytes.
 const MAX_HEAD: usize = 14;
 
-/// A message's buffer starts with this much and grows with what comes, whatever length was
-/// announced.
-const FIRST_RESERVE: usize = 4 << 10;
+/// Initial buffer capacity. It grows with the bytes received, not with the announced length.
+const INITIAL_CAPACITY: usize = 4 << 10;
 
-/// Once this much of a message came there is room for all of it. To move more at each doubling
-/// would hold up everybody else on the thread for milliseconds.
-const ALL_RESERVED_FROM: usize = 1 << 20;
+/// At this size the full length is reserved, because copying larger buffers would block the thread
+/// for milliseconds.
+const FULL_RESERVE_THRESHOLD: usize = 1 << 20;
 
-/// A whole message, or a control frame.
+/// A complete message or a control frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Incoming {
-    /// A text message; its content only while the decoder keeps text.
+    /// A text message. Empty after admission.
     Text(Bytes),
     /// A binary message.
     Binary(Bytes),
-    /// A ping and what it carried.
+    /// A ping and its payload.
     Ping(Bytes),
     /// A pong.
     Pong,
@@ -33,10 +32,10 @@ pub(crate) enum Incoming {
     Close(Option<u16>),
 }
 
-/// Why a socket's bytes are of no more use.
+/// Invalid input from a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum FrameFault {
-    /// Framing that breaks RFC 6455, reserved bits and unmasked frames among it.
+pub(crate) enum FrameError {
+    /// A violation of RFC 6455, including reserved bits and unmasked frames.
     #[error("broken framing")]
     Protocol,
     /// Text, or a close's reason, that isn't UTF-8.
@@ -47,7 +46,7 @@ pub(crate) enum FrameFault {
     TooBig,
 }
 
-/// Puts messages together from a client's frames.
+/// Reassembles messages from a client's frames.
 #[derive(Debug)]
 pub(crate) struct Decoder {
     limit: usize,
@@ -60,7 +59,7 @@ pub(crate) struct Decoder {
     control: Vec<u8>,
 }
 
-/// A frame whose header came and whose payload didn't, or not all of it.
+/// A frame with a complete header and an incomplete payload.
 #[derive(Clone, Copy, Debug)]
 struct OpenFrame {
     kind: FrameKind,
@@ -75,18 +74,18 @@ enum FrameKind {
     Control(Control),
 }
 
-/// A message of which some frames came.
+/// A partially received message.
 #[derive(Debug)]
 struct OpenMessage {
     is_text: bool,
-    /// All its payload so far, kept or not, and what the open frame will add.
+    /// The sum of its frames' announced lengths, whether buffered or not.
     counted: usize,
-    kept: Vec<u8>,
-    text: Utf8Check,
+    buffer: Vec<u8>,
+    text: Utf8Validator,
 }
 
 impl Decoder {
-    /// A decoder that takes messages of at most `limit` bytes and keeps text.
+    /// Accepts text and binary messages of up to `limit` bytes.
     pub(crate) fn new(limit: usize) -> Self {
         Self {
             limit,
@@ -100,59 +99,60 @@ impl Decoder {
         }
     }
 
-    /// From now on takes messages of at most `limit` bytes, and of text only that there
-    /// was one.
+    /// Sets the size limit in bytes, and stops buffering text.
     pub(crate) fn admitted(&mut self, limit: usize) {
         self.limit = limit;
         self.keep_text = false;
     }
 
-    /// From now on keeps nothing and looks only for a close.
+    /// Stops buffering messages. Control frames are still decoded.
     pub(crate) fn discard(&mut self) {
         self.limit = usize::MAX;
         self.keep_text = false;
         self.keep_binary = false;
         if let Some(message) = &mut self.message {
-            message.kept = Vec::new();
+            message.buffer = Vec::new();
             message.is_text = false;
         }
     }
 
-    /// Whether a frame or a message has begun and isn't whole.
-    pub(crate) fn is_amid(&self) -> bool {
+    /// Whether a frame or message is partially received.
+    pub(crate) fn is_partial(&self) -> bool {
         self.head_len > 0 || self.frame.is_some() || self.message.is_some()
     }
 
-    /// Bytes that are still to come of the frame that has begun.
-    pub(crate) fn lacks(&self) -> usize {
+    /// Bytes missing from the current frame.
+    pub(crate) fn remaining_frame_bytes(&self) -> usize {
         self.frame.map_or(0, |frame| frame.left)
     }
 
-    /// What an unfinished message takes. Of the room for a long one that is what came: the system
-    /// gives the rest once it is written to.
-    pub(crate) fn kept(&self) -> usize {
+    /// Memory used by an incomplete message. For a large one only received bytes count, because
+    /// untouched pages are not resident.
+    pub(crate) fn buffered_bytes(&self) -> usize {
         self.message
             .as_ref()
-            .map_or(0, |open| match open.kept.len() < ALL_RESERVED_FROM {
-                true => open.kept.capacity(),
-                false => open.kept.len(),
+            .map_or(0, |open| match open.buffer.len() < FULL_RESERVE_THRESHOLD {
+                true => open.buffer.capacity(),
+                false => open.buffer.len(),
             })
     }
 
-    /// How much an unfinished message has room for.
+    /// Buffer capacity of an incomplete message.
     #[cfg(test)]
-    pub(super) fn room(&self) -> usize {
-        self.message.as_ref().map_or(0, |open| open.kept.capacity())
+    pub(super) fn capacity(&self) -> usize {
+        self.message
+            .as_ref()
+            .map_or(0, |open| open.buffer.capacity())
     }
 
-    /// Takes from the front of `input` up to the end of one message or control frame, or
-    /// all of it; `used` is how much. Unmasks in place. After a fault nothing more may be
-    /// fed, but after [`FrameFault::TooBig`] to a decoder that discards.
+    /// Consumes `input` up to the end of one message or control frame, unmasking in place and
+    /// advancing `used`. Errors are final, except that a discarding decoder can continue after
+    /// [`FrameError::TooBig`].
     pub(crate) fn feed(
         &mut self,
         input: &mut [u8],
         used: &mut usize,
-    ) -> Result<Option<Incoming>, FrameFault> {
+    ) -> Result<Option<Incoming>, FrameError> {
         loop {
             if self.frame.is_none() {
                 self.read_head(&input[*used..], used)?;
@@ -171,20 +171,20 @@ impl Decoder {
                 return Ok(None);
             }
             self.frame = None;
-            if let Some(incoming) = self.frame_is_whole(open)? {
+            if let Some(incoming) = self.finish_frame(open)? {
                 return Ok(Some(incoming));
             }
         }
     }
 
-    /// Reads a header, or the part of one that came, and opens its frame.
-    fn read_head(&mut self, input: &[u8], used: &mut usize) -> Result<(), FrameFault> {
+    /// Buffers header bytes, and opens the frame once the header is complete.
+    fn read_head(&mut self, input: &[u8], used: &mut usize) -> Result<(), FrameError> {
         let had = self.head_len;
         let copied = input.len().min(MAX_HEAD - had);
         self.head[had..had + copied].copy_from_slice(&input[..copied]);
         self.head_len += copied;
         let mut cursor = Cursor::new(&self.head[..self.head_len]);
-        let parsed = FrameHeader::parse(&mut cursor).map_err(|_| FrameFault::Protocol)?;
+        let parsed = FrameHeader::parse(&mut cursor).map_err(|_| FrameError::Protocol)?;
         let Some((header, length)) = parsed else {
             *used += copied;
             return self.refuse_early();
@@ -194,25 +194,25 @@ impl Decoder {
         self.open_frame(&header, length)
     }
 
-    /// What is wrong with a header can be seen before all of it came.
-    fn refuse_early(&self) -> Result<(), FrameFault> {
+    /// Rejects errors that are visible in a partial header.
+    fn refuse_early(&self) -> Result<(), FrameError> {
         let reserved = self.head_len > 0 && self.head[0] & 0x70 != 0;
         let unmasked = self.head_len > 1 && self.head[1] & 0x80 == 0;
         if reserved || unmasked {
-            return Err(FrameFault::Protocol);
+            return Err(FrameError::Protocol);
         }
         Ok(())
     }
 
-    fn open_frame(&mut self, header: &FrameHeader, length: u64) -> Result<(), FrameFault> {
+    fn open_frame(&mut self, header: &FrameHeader, length: u64) -> Result<(), FrameError> {
         if header.rsv1 || header.rsv2 || header.rsv3 {
-            return Err(FrameFault::Protocol);
+            return Err(FrameError::Protocol);
         }
-        let mask = header.mask.ok_or(FrameFault::Protocol)?;
-        let left = usize::try_from(length).map_err(|_| FrameFault::TooBig)?;
+        let mask = header.mask.ok_or(FrameError::Protocol)?;
+        let left = usize::try_from(length).map_err(|_| FrameError::TooBig)?;
         let (kind, counted) = match header.opcode {
             OpCode::Control(_) if !header.is_final || left > MAX_CONTROL_PAYLOAD => {
-                return Err(FrameFault::Protocol);
+                return Err(FrameError::Protocol);
             }
             OpCode::Control(kind) => (FrameKind::Control(kind), Ok(())),
             OpCode::Data(kind) => (FrameKind::Data, self.count(kind, left)),
@@ -226,27 +226,27 @@ impl Decoder {
         counted
     }
 
-    /// Counts a data frame into its message before any of it is kept.
-    fn count(&mut self, kind: Data, length: usize) -> Result<(), FrameFault> {
+    /// Checks a data frame against the message size limit before buffering it.
+    fn count(&mut self, kind: Data, length: usize) -> Result<(), FrameError> {
         match (kind, &self.message) {
             (Data::Continue, Some(_)) | (Data::Text | Data::Binary, None) => {}
-            _ => return Err(FrameFault::Protocol),
+            _ => return Err(FrameError::Protocol),
         }
         let message = self.message.get_or_insert_with(|| OpenMessage {
             is_text: kind == Data::Text,
             counted: 0,
-            kept: Vec::new(),
-            text: Utf8Check::default(),
+            buffer: Vec::new(),
+            text: Utf8Validator::default(),
         });
         let left = self.limit.saturating_sub(message.counted);
         message.counted = message.counted.saturating_add(length);
         if length > left {
-            return Err(FrameFault::TooBig);
+            return Err(FrameError::TooBig);
         }
         Ok(())
     }
 
-    fn keep(&mut self, frame: OpenFrame, part: &[u8]) -> Result<(), FrameFault> {
+    fn keep(&mut self, frame: OpenFrame, part: &[u8]) -> Result<(), FrameError> {
         if let FrameKind::Control(_) = frame.kind {
             self.control.extend_from_slice(part);
             return Ok(());
@@ -254,8 +254,8 @@ impl Decoder {
         let Some(message) = &mut self.message else {
             return Ok(());
         };
-        if message.is_text && !message.text.goes_on(part) {
-            return Err(FrameFault::NotUtf8);
+        if message.is_text && !message.text.feed(part) {
+            return Err(FrameError::NotUtf8);
         }
         let keep = match message.is_text {
             true => self.keep_text,
@@ -264,28 +264,27 @@ impl Decoder {
         if !keep {
             return Ok(());
         }
-        let kept = &mut message.kept;
-        if kept.capacity() - kept.len() < part.len() {
-            // There is room for twice what came, and no further than the message can go: to
-            // the end of its last frame, or to the limit while more frames follow. In many small
-            // frames it would otherwise be moved at each of them.
-            let at_most = match frame.is_final {
+        let buffer = &mut message.buffer;
+        if buffer.capacity() - buffer.len() < part.len() {
+            // Double the capacity, so that many small frames do not each reallocate. Stop at the
+            // end of the final frame, or at the limit if more frames follow.
+            let max_growth = match frame.is_final {
                 true => part.len() + frame.left,
-                false => self.limit.saturating_sub(kept.len()).max(part.len()),
+                false => self.limit.saturating_sub(buffer.len()).max(part.len()),
             };
-            let more = match kept.len() + part.len() < ALL_RESERVED_FROM {
-                true => (kept.len() + 2 * part.len())
-                    .max(FIRST_RESERVE)
-                    .min(ALL_RESERVED_FROM - kept.len()),
-                false => at_most,
+            let more = match buffer.len() + part.len() < FULL_RESERVE_THRESHOLD {
+                true => (buffer.len() + 2 * part.len())
+                    .max(INITIAL_CAPACITY)
+                    .min(FULL_RESERVE_THRESHOLD - buffer.len()),
+                false => max_growth,
             };
-            kept.reserve_exact(more.min(at_most));
+            buffer.reserve_exact(more.min(max_growth));
         }
-        kept.extend_from_slice(part);
+        buffer.extend_from_slice(part);
         Ok(())
     }
 
-    fn frame_is_whole(&mut self, frame: OpenFrame) -> Result<Option<Incoming>, FrameFault> {
+    fn finish_frame(&mut self, frame: OpenFrame) -> Result<Option<Incoming>, FrameError> {
         if let FrameKind::Control(kind) = frame.kind {
             let payload = std::mem::take(&mut self.control);
             return control_frame(kind, payload).map(Some);
@@ -296,13 +295,13 @@ impl Decoder {
         let Some(message) = self.message.take() else {
             return Ok(None);
         };
-        if message.is_text && !message.text.may_end() {
-            return Err(FrameFault::NotUtf8);
+        if message.is_text && !message.text.is_complete() {
+            return Err(FrameError::NotUtf8);
         }
-        let mut kept = message.kept;
-        // A fragmented message may have grown past its end.
-        kept.shrink_to_fit();
-        let bytes = Bytes::from(kept);
+        let mut buffer = message.buffer;
+        // A fragmented message may have excess capacity.
+        buffer.shrink_to_fit();
+        let bytes = Bytes::from(buffer);
         Ok(Some(match message.is_text {
             true => Incoming::Text(bytes),
             false => Incoming::Binary(bytes),
@@ -310,33 +309,33 @@ impl Decoder {
     }
 }
 
-fn control_frame(kind: Control, payload: Vec<u8>) -> Result<Incoming, FrameFault> {
+fn control_frame(kind: Control, payload: Vec<u8>) -> Result<Incoming, FrameError> {
     match kind {
         Control::Ping => Ok(Incoming::Ping(payload.into())),
         Control::Pong => Ok(Incoming::Pong),
         Control::Close => close_code(&payload).map(Incoming::Close),
-        Control::Reserved(_) => Err(FrameFault::Protocol),
+        Control::Reserved(_) => Err(FrameError::Protocol),
     }
 }
 
-fn close_code(payload: &[u8]) -> Result<Option<u16>, FrameFault> {
+fn close_code(payload: &[u8]) -> Result<Option<u16>, FrameError> {
     match payload {
         [] => Ok(None),
-        [_] => Err(FrameFault::Protocol),
+        [_] => Err(FrameError::Protocol),
         [high, low, reason @ ..] => {
             let code = u16::from_be_bytes([*high, *low]);
             if !CloseCode::from(code).is_allowed() {
-                return Err(FrameFault::Protocol);
+                return Err(FrameError::Protocol);
             }
             if std::str::from_utf8(reason).is_err() {
-                return Err(FrameFault::NotUtf8);
+                return Err(FrameError::NotUtf8);
             }
             Ok(Some(code))
         }
     }
 }
 
-/// Undoes the masking of `part` and turns the mask so that it goes on from there.
+/// Unmasks `part` and rotates the mask for the next part.
 fn unmask(part: &mut [u8], mask: &mut [u8; 4]) {
     let eight = u64::from_ne_bytes([
         mask[0], mask[1], mask[2], mask[3], mask[0], mask[1], mask[2], mask[3],

@@ -1,4 +1,4 @@
-//! What a peer must prove, by `minca-sync`'s rules; all of it that needs no socket.
+//! Verifies a peer's hello, without I/O.
 
 use crate::config::HostIdentity;
 use link::ReadPolicy;
@@ -7,51 +7,49 @@ use minca_record::did::Did;
 use minca_sync::close::Close;
 use minca_sync::handshake::{Held, Hello, HostView, Nonce, proof, welcome_label, write_welcome};
 
-/// A hello to be judged: against this, on this socket, for this space.
+/// A hello and the context to verify it in.
 pub(crate) struct Claim {
     pub(crate) hello: Hello,
-    /// The `space` of the request, decoded; it may be no space id.
+    /// The decoded `space` parameter, which may be an invalid id.
     pub(crate) space: String,
     /// The nonce of the challenge.
     pub(crate) nonce: Nonce,
-    pub(crate) answer: ReadPolicy,
+    pub(crate) policy: ReadPolicy,
 }
 
-/// A claim that held.
-pub(crate) struct Proven {
+/// The result of a successful verification.
+pub(crate) struct VerifiedPeer {
     /// The session DID.
     pub(crate) peer: Did,
-    /// The read key the proof holds under; `None` in a public space.
+    /// The read key that the peer proved; `None` in a public space.
     pub(crate) read_key: Option<Did>,
-    /// The welcome, signed and not yet deserved: the worker still has to admit.
+    /// The signed welcome, to be sent only after the worker admits the peer.
     pub(crate) welcome: String,
 }
 
-/// A fresh nonce. `None` if the system gives no randomness.
+/// `None` if the system's random source fails.
 pub(crate) fn fresh_nonce() -> Option<Nonce> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).ok()?;
     Some(Nonce(bytes))
 }
 
-/// The space to ask the worker about: the one in the request or, where that is no space
-/// id, one that nobody has, so that asking costs the same.
-pub(crate) fn space_to_ask(space: &str) -> ContentId {
+/// Maps an invalid id to a nonexistent space, so that its lookup takes the usual time.
+pub(crate) fn lookup_id(space: &str) -> ContentId {
     ContentId::parse(space).unwrap_or(NO_SPACE)
 }
 
-/// A digest of nothing anyone could know a text of.
+/// A digest with no known preimage.
 const NO_SPACE: ContentId = ContentId::from_digest([0; 32]);
 
 impl Claim {
-    /// Verifies every signature, and signs the welcome if the claim holds. Takes a
-    /// fraction of a millisecond: not for a thread that serves sockets.
+    /// Verifies every signature and signs the welcome. CPU-bound, so run it on a blocking thread.
     ///
     /// # Errors
     ///
-    /// The close that refuses it, the same for whatever is missing.
-    pub(crate) fn check(self, identity: &HostIdentity) -> Result<Proven, Close> {
-        let held = match self.answer {
+    /// The close to send, which is the same for every invalid proof.
+    pub(crate) fn check(self, identity: &HostIdentity) -> Result<VerifiedPeer, Close> {
+        let held = match self.policy {
             ReadPolicy::Unavailable => return Err(Close::TryAgainLater),
             _ if ContentId::parse(&self.space).is_err() => Held::Nothing,
             ReadPolicy::NotHosted => Held::Nothing,
@@ -69,7 +67,7 @@ impl Claim {
         let admitted = proof(&self.hello, &view).verify()?;
         let label = welcome_label(&self.space, &identity.did, &self.hello.nonce);
         let signature = identity.signing_key.sign(&label);
-        Ok(Proven {
+        Ok(VerifiedPeer {
             peer: admitted.client,
             read_key: admitted.on,
             welcome: write_welcome(&identity.did, &signature),
@@ -88,7 +86,7 @@ mod tests {
         SigningKey::from_scalar(&[byte; 32]).unwrap()
     }
 
-    fn claim(space: &str, answer: ReadPolicy) -> Result<Proven, Close> {
+    fn claim(space: &str, policy: ReadPolicy) -> Result<VerifiedPeer, Close> {
         let identity = HostIdentity::of(key(1));
         let (session, read) = (key(2), key(3));
         let nonce = Nonce([4; 16]);
@@ -109,17 +107,17 @@ mod tests {
             hello: read_hello(Frame::Text(hello.as_bytes())).unwrap(),
             space: space.to_owned(),
             nonce,
-            answer,
+            policy,
         };
-        let proven = claim.check(&identity)?;
-        let welcome = Frame::Text(proven.welcome.as_bytes());
+        let verified = claim.check(&identity)?;
+        let welcome = Frame::Text(verified.welcome.as_bytes());
         assert_eq!(check_welcome(welcome, &client, &challenge, 0), Ok(()));
-        assert_eq!(proven.peer, did);
-        Ok(proven)
+        assert_eq!(verified.peer, did);
+        Ok(verified)
     }
 
     #[test]
-    fn what_a_client_writes_is_proven_and_the_welcome_is_one_it_takes() {
+    fn a_valid_hello_yields_a_valid_welcome() {
         let space = ContentId::of(b"space").to_string();
         let read_key = key(3).did();
         let private = claim(&space, ReadPolicy::Private { read_key }).unwrap();
@@ -129,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_space_id_is_refused_whatever_the_worker_says() {
+    fn an_invalid_space_id_is_refused_under_any_policy() {
         let refused = claim("nothing", ReadPolicy::Public);
         assert_eq!(refused.err(), Some(Close::NotAReader));
     }

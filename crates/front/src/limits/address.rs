@@ -1,17 +1,16 @@
-//! Whom limits per address count (04 §3).
+//! The key of per-address limits (04 §3), and its pseudonymous id.
 
 use hkdf::Hkdf;
 use minca_record::signing::SigningKey;
 use sha2::Sha256;
 use std::net::{IpAddr, Ipv6Addr};
 
-/// What limits are counted by: an IPv4 address, or the /64 of an IPv6 one. Plain requests have
-/// the client's in their extensions.
+/// An IPv4 address or an IPv6 /64. Plain HTTP requests carry the client's key as an extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct AddressKey(IpAddr);
 
 impl AddressKey {
-    /// What an address is counted by.
+    /// The key that `address` is counted under.
     pub fn of(address: IpAddr) -> Self {
         match address.to_canonical() {
             IpAddr::V4(address) => Self(IpAddr::V4(address)),
@@ -22,7 +21,7 @@ impl AddressKey {
         }
     }
 
-    /// The address; of a /64 the first.
+    /// The IPv4 address, or the first address of the /64.
     pub fn address(self) -> IpAddr {
         self.0
     }
@@ -71,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mapped_address_is_its_ipv4_one_and_ipv6_counts_by_its_64() {
+    fn mapped_ipv4_is_canonical_and_ipv6_is_keyed_by_prefix() {
         assert_eq!(key("::ffff:192.0.2.1"), key("192.0.2.1"));
         assert_ne!(key("192.0.2.1"), key("192.0.2.2"));
         assert_eq!(key("2001:db8:1:2:3::4"), key("2001:db8:1:2:ffff::"));

@@ -1,0 +1,167 @@
+//! A connection task's inbox: the worker's messages and close commands.
+//!
+//! Senders never block. Link credits bound the queue, and a worker that exceeds them loses the
+//! connection.
+
+use bytes::Bytes;
+use link::{MAX_MESSAGE_BYTES, OUTBOUND_WINDOW};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use tokio::sync::Notify;
+
+/// Tells a connection's task to end it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CloseCommand {
+    /// Close with this code after writing queued output.
+    AfterOutput(u16),
+    /// Close with this code, discarding queued output.
+    Immediate(u16),
+    /// Drop the socket without a close frame.
+    Drop,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Mailbox {
+    inner: Mutex<Inner>,
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    is_open: bool,
+    is_detached: bool,
+    command: Option<CloseCommand>,
+    /// Inbound credit returned by the worker, in bytes.
+    credit: usize,
+    /// Whether the worker is rate limiting the peer.
+    is_throttled: bool,
+    outgoing: VecDeque<Bytes>,
+    /// Number of priority messages, which are at the front of `outgoing`.
+    priority: usize,
+    /// Bytes in `outgoing`, plus the message being written.
+    unsent_bytes: usize,
+}
+
+/// Maximum capacity retained by an empty queue.
+const MAX_IDLE_CAPACITY: usize = 8;
+
+impl Mailbox {
+    /// Waits for a change since the previous call returned.
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Releases the worker's messages, which must not overtake the welcome.
+    pub(crate) fn open(&self) {
+        self.inner.lock().is_open = true;
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.inner.lock().is_open
+    }
+
+    /// Stops forwarding to the worker, and starts the grace period for its remaining output.
+    pub(crate) fn detach(&self) {
+        self.inner.lock().is_detached = true;
+        self.changed.notify_one();
+    }
+
+    pub(crate) fn is_detached(&self) -> bool {
+        self.inner.lock().is_detached
+    }
+
+    /// The first command wins, except that [`CloseCommand::Drop`] overrides a slow close.
+    pub(crate) fn close(&self, command: CloseCommand) {
+        let mut inner = self.inner.lock();
+        if inner.command.is_none() || command == CloseCommand::Drop {
+            inner.command = Some(command);
+        }
+        drop(inner);
+        self.changed.notify_one();
+    }
+
+    pub(crate) fn close_command(&self) -> Option<CloseCommand> {
+        self.inner.lock().command
+    }
+
+    /// Waits for [`CloseCommand::Drop`].
+    pub(crate) async fn dropped(&self) {
+        while self.close_command() != Some(CloseCommand::Drop) {
+            self.changed().await;
+        }
+    }
+
+    pub(crate) fn add_credit(&self, bytes: usize) {
+        let mut inner = self.inner.lock();
+        inner.credit = inner.credit.saturating_add(bytes);
+        drop(inner);
+        self.changed.notify_one();
+    }
+
+    pub(crate) fn set_throttled(&self, is_throttled: bool) {
+        self.inner.lock().is_throttled = is_throttled;
+        self.changed.notify_one();
+    }
+
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.inner.lock().is_throttled
+    }
+
+    pub(crate) fn take_credit(&self) -> usize {
+        std::mem::take(&mut self.inner.lock().credit)
+    }
+
+    /// Queues a message for the peer. `false` if the worker exceeded its window.
+    pub(crate) fn send(&self, message: Bytes, has_priority: bool) -> bool {
+        let mut inner = self.inner.lock();
+        if inner.command.is_some() {
+            // The socket is closing, so discard the message.
+            return true;
+        }
+        inner.unsent_bytes += message.len();
+        let within = inner.unsent_bytes <= OUTBOUND_WINDOW + MAX_MESSAGE_BYTES;
+        if has_priority {
+            let at = inner.priority;
+            inner.outgoing.insert(at, message);
+            inner.priority += 1;
+        } else {
+            inner.outgoing.push_back(message);
+        }
+        drop(inner);
+        self.changed.notify_one();
+        within
+    }
+
+    pub(crate) fn next_outgoing(&self) -> Option<Bytes> {
+        let mut inner = self.inner.lock();
+        if !inner.is_open {
+            return None;
+        }
+        let message = inner.outgoing.pop_front();
+        inner.priority = inner.priority.saturating_sub(1);
+        if inner.outgoing.is_empty() && inner.outgoing.capacity() > MAX_IDLE_CAPACITY {
+            inner.outgoing = VecDeque::new();
+        }
+        message
+    }
+
+    /// Records that a dequeued message was written.
+    pub(crate) fn written(&self, bytes: usize) {
+        let mut inner = self.inner.lock();
+        inner.unsent_bytes = inner.unsent_bytes.saturating_sub(bytes);
+    }
+
+    /// Discards queued messages, except one already being written.
+    pub(crate) fn discard_outgoing(&self) {
+        let mut inner = self.inner.lock();
+        let discarded: usize = inner.outgoing.iter().map(Bytes::len).sum();
+        inner.outgoing = VecDeque::new();
+        inner.priority = 0;
+        inner.unsent_bytes = inner.unsent_bytes.saturating_sub(discarded);
+    }
+
+    /// Bytes not yet written.
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.inner.lock().unsent_bytes
+    }
+}

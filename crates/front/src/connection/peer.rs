@@ -1,0 +1,514 @@
+//! One socket's event loop, with its timeouts, rate limits and memory accounting.
+
+use crate::config::Waits;
+use crate::connection::mailbox::CloseCommand;
+use crate::limits::memory::{MemoryShare, MemoryUsage};
+use crate::limits::rate::TokenBucket;
+use crate::limits::receive_timer::ReceiveTimer;
+use crate::limits::send_timer::SendTimer;
+use crate::limits::sockets::SocketPermit;
+use crate::shared::Shared;
+use crate::websocket::frame::{FrameError, Incoming};
+use crate::websocket::heartbeat::{Heartbeat, HeartbeatAction};
+use crate::websocket::socket::{Socket, WriteProgress};
+use link::{LinkSender, Slot};
+use link::{ToWorker, consume_budget_for};
+use minca_sync::close::Close;
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Instant, sleep_until};
+
+/// How often a socket rechecks an exhausted memory budget.
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Why a socket ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Disconnect {
+    /// The host closes it with this code, immediately or after queued output.
+    Close { code: u16, after_output: bool },
+    /// The peer closed it, with this code.
+    ByPeer(Option<u16>),
+    /// The socket is dropped without a close frame.
+    Dropped(DropReason),
+}
+
+/// Why a socket is dropped without a close frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DropReason {
+    /// EOF or an I/O error.
+    Left,
+    /// The heartbeat timed out.
+    Silent,
+    /// A message took too long to arrive.
+    SlowMessage,
+    /// The peer reads too slowly.
+    Stalled,
+    /// Evicted under memory pressure.
+    Memory,
+}
+
+impl Disconnect {
+    /// Closes immediately, discarding queued output.
+    pub(crate) fn close(close: Close) -> Self {
+        Self::Close {
+            code: close.code(),
+            after_output: false,
+        }
+    }
+}
+
+impl From<CloseCommand> for Disconnect {
+    fn from(command: CloseCommand) -> Self {
+        match command {
+            CloseCommand::AfterOutput(code) => Self::Close {
+                code,
+                after_output: true,
+            },
+            CloseCommand::Immediate(code) => Self::Close {
+                code,
+                after_output: false,
+            },
+            CloseCommand::Drop => Self::Dropped(DropReason::Memory),
+        }
+    }
+}
+
+impl From<FrameError> for Disconnect {
+    fn from(fault: FrameError) -> Self {
+        Self::close(match fault {
+            FrameError::Protocol => Close::Framing,
+            FrameError::NotUtf8 => Close::NotUtf8,
+            FrameError::TooBig => Close::TooBig,
+        })
+    }
+}
+
+impl From<io::Error> for Disconnect {
+    fn from(_: io::Error) -> Self {
+        Self::Dropped(DropReason::Left)
+    }
+}
+
+/// The result of [`Peer::next_event`].
+pub(crate) enum Event<'link> {
+    /// A complete text or binary message.
+    Message(Incoming),
+    /// The requested slot in the link's queue.
+    Slot(Slot<'link, ToWorker>),
+    /// A slot was requested, but the link is down.
+    LinkDown,
+    /// The mailbox changed, a timer fired or I/O progressed.
+    Woken,
+}
+
+enum Decoded {
+    Message(Incoming),
+    Control,
+    Nothing,
+}
+
+enum Io {
+    Read(usize),
+    WriteProgress(WriteProgress),
+}
+
+pub(crate) struct Peer<S> {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) permit: SocketPermit,
+    pub(crate) socket: Socket<S>,
+    /// A message read while the handshake was held. The next read returns it.
+    pub(crate) early_message: Option<Incoming>,
+    /// Bytes written but not yet credited to the worker.
+    pub(crate) credit: usize,
+    heartbeat: Heartbeat,
+    receive_timer: Option<(Instant, ReceiveTimer)>,
+    /// Set while output is queued.
+    send_timer: Option<SendTimer>,
+    read_bytes: TokenBucket,
+    read_messages: TokenBucket,
+    /// The rate limit currently exceeded, so that the metric counts each episode once.
+    over_rate: Option<&'static str>,
+    memory: MemoryShare,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
+    pub(crate) fn new(shared: Arc<Shared>, permit: SocketPermit, io: S, unread: Vec<u8>) -> Self {
+        let now = Instant::now();
+        let limits = &shared.limits;
+        Self {
+            socket: Socket::new(io, unread, limits.handshake_message),
+            early_message: None,
+            credit: 0,
+            heartbeat: Heartbeat::new(now, shared.waits.ping),
+            receive_timer: None,
+            send_timer: None,
+            read_bytes: TokenBucket::full(limits.read_bytes, now),
+            read_messages: TokenBucket::full(limits.read_messages, now),
+            over_rate: None,
+            memory: shared.memory.share(
+                permit.connection,
+                permit.address,
+                Arc::clone(&permit.mailbox),
+            ),
+            permit,
+            shared,
+        }
+    }
+
+    /// Waits for one event while handling writes, control frames and timeouts. Cancel-safe.
+    ///
+    /// Reads only if `reading`, reserves a slot in `link` if given, and returns by `until`.
+    /// `in_flight` is the size of the peer's messages buffered elsewhere.
+    pub(crate) async fn next_event<'link>(
+        &mut self,
+        reading: bool,
+        in_flight: usize,
+        link: Option<&'link LinkSender<ToWorker>>,
+        until: Option<Instant>,
+    ) -> Result<Event<'link>, Disconnect> {
+        if let Some(command) = self.permit.mailbox.close_command() {
+            return Err(command.into());
+        }
+        let now = Instant::now();
+        self.check_timeouts(now)?;
+        let not_before = if reading {
+            self.wait_before_reading(now)
+        } else {
+            None
+        };
+        let may_read = reading && not_before.is_none();
+        if may_read {
+            match self.decode(now)? {
+                Decoded::Message(message) => return Ok(Event::Message(message)),
+                // More frames may already be buffered.
+                Decoded::Control => return Ok(Event::Woken),
+                Decoded::Nothing => {}
+            }
+        }
+        self.report_memory(in_flight);
+        let deadline = [Some(self.next_deadline(may_read)), not_before, until]
+            .into_iter()
+            .flatten()
+            .min()
+            .unwrap_or(now);
+
+        let mailbox = Arc::clone(&self.permit.mailbox);
+        let socket = &mut self.socket;
+        let send_timer = &mut self.send_timer;
+        let may_poll_read = may_read && socket.is_drained();
+        let mut io = None;
+        let mut slot = None;
+        tokio::select! {
+            biased;
+            () = mailbox.changed() => {}
+            reserved = reserve(link) => slot = Some(reserved),
+            event = poll_fn(|cx| {
+                if let Poll::Ready(sent) = socket.poll_send(cx, &mailbox) {
+                    return Poll::Ready(sent.map(Io::WriteProgress));
+                }
+                if !socket.has_output() {
+                    // All output is written. The next message gets a new deadline.
+                    *send_timer = None;
+                }
+                if may_poll_read {
+                    return socket.poll_read(cx).map_ok(Io::Read);
+                }
+                Poll::Pending
+            }) => io = Some(event?),
+            () = sleep_until(deadline) => {}
+        }
+
+        let after = Instant::now();
+        if !may_read {
+            self.record_pause(after, after - now);
+        }
+        match io {
+            Some(Io::Read(0)) => return Err(Disconnect::Dropped(DropReason::Left)),
+            Some(Io::Read(bytes)) => {
+                self.record_read(after, bytes);
+                consume_budget_for(bytes).await;
+            }
+            Some(Io::WriteProgress(sent)) => {
+                self.record_write(after, sent);
+                consume_budget_for(sent.bytes).await;
+            }
+            None => {}
+        }
+        match slot {
+            Some(Some(slot)) => Ok(Event::Slot(slot)),
+            Some(None) => Ok(Event::LinkDown),
+            None => Ok(Event::Woken),
+        }
+    }
+
+    /// Reports the socket's buffered bytes to the memory budget.
+    fn report_memory(&mut self, in_flight: usize) {
+        self.memory.set(MemoryUsage {
+            in_flight,
+            is_throttled: self.permit.mailbox.is_throttled(),
+            unfinished: self.socket.decoder.buffered_bytes(),
+            unfinished_since: self.receive_timer.map(|(since, _)| since),
+            unsent: self.permit.mailbox.unsent_bytes(),
+        });
+    }
+
+    /// Reports a closing socket, which buffers no input.
+    pub(crate) fn report_closing_memory(&mut self) {
+        self.receive_timer = None;
+        self.report_memory(0);
+    }
+
+    /// Decodes one buffered message, or handles one control frame.
+    fn decode(&mut self, now: Instant) -> Result<Decoded, Disconnect> {
+        if let Some(message) = self.early_message.take() {
+            return Ok(Decoded::Message(message));
+        }
+        let Some(incoming) = self.socket.next_incoming()? else {
+            self.update_receive_timer(now);
+            return Ok(Decoded::Nothing);
+        };
+        let limits = &self.shared.limits;
+        self.read_messages.spend(limits.read_messages, now, 1);
+        let metrics = &self.shared.metrics.messages;
+        match incoming {
+            Incoming::Ping(payload) => {
+                metrics.with_label_values(&["ping"]).inc();
+                self.socket.queue_pong(payload);
+                Ok(Decoded::Control)
+            }
+            Incoming::Pong => {
+                metrics.with_label_values(&["pong"]).inc();
+                Ok(Decoded::Control)
+            }
+            Incoming::Close(code) => Err(Disconnect::ByPeer(code)),
+            message @ (Incoming::Text(_) | Incoming::Binary(_)) => {
+                self.receive_timer = None;
+                Ok(Decoded::Message(message))
+            }
+        }
+    }
+
+    fn update_receive_timer(&mut self, now: Instant) {
+        if !self.socket.decoder.is_partial() {
+            self.receive_timer = None;
+        } else if self.receive_timer.is_none() {
+            self.receive_timer = Some((now, ReceiveTimer::started(now)));
+        }
+    }
+
+    fn record_read(&mut self, now: Instant, bytes: usize) {
+        self.heartbeat.record_activity(now);
+        let rate = self.shared.limits.read_bytes;
+        self.read_bytes.spend(rate, now, bytes);
+        if let Some((_, receive_timer)) = &mut self.receive_timer {
+            receive_timer.record_read(bytes);
+        }
+    }
+
+    fn record_write(&mut self, now: Instant, sent: WriteProgress) {
+        let Waits { stalled, .. } = self.shared.waits;
+        if let Some(send_timer) = &mut self.send_timer {
+            let min_rate = self.shared.limits.min_send_rate;
+            send_timer.record_write(now, sent.bytes, stalled, min_rate);
+        }
+        if let Some(bytes) = sent.message {
+            self.permit.mailbox.written(bytes);
+            self.credit += bytes;
+            self.shared.metrics.bytes_out.inc_by(bytes as u64);
+        }
+    }
+
+    /// Time under backpressure does not count against the peer's timeouts.
+    fn record_pause(&mut self, now: Instant, time: Duration) {
+        self.heartbeat.record_activity(now);
+        if let Some((_, receive_timer)) = &mut self.receive_timer {
+            receive_timer.record_pause(time);
+        }
+    }
+
+    fn check_timeouts(&mut self, now: Instant) -> Result<(), Disconnect> {
+        let Waits {
+            ping,
+            arrival,
+            stalled,
+            ..
+        } = self.shared.waits;
+        match self.heartbeat.tick(now, ping) {
+            HeartbeatAction::Wait => {}
+            HeartbeatAction::Ping => self.socket.queue_ping(),
+            HeartbeatAction::Dead => return Err(self.timed_out("silent", DropReason::Silent)),
+        }
+        if let Some((_, message)) = &self.receive_timer
+            && message.deadline(arrival) <= now
+        {
+            return Err(self.timed_out("arrival", DropReason::SlowMessage));
+        }
+        if !self.socket.has_output() && self.permit.mailbox.unsent_bytes() == 0 {
+            self.send_timer = None;
+            return Ok(());
+        }
+        let send_timer = self
+            .send_timer
+            .get_or_insert(SendTimer::started(now, stalled));
+        if send_timer.deadline() <= now {
+            return Err(self.timed_out("stalled", DropReason::Stalled));
+        }
+        Ok(())
+    }
+
+    fn timed_out(&self, limit: &str, reason: DropReason) -> Disconnect {
+        self.shared.metrics.record_limit(limit);
+        Disconnect::Dropped(reason)
+    }
+
+    /// When to call [`check_timeouts`](Self::check_timeouts) next.
+    fn next_deadline(&self, may_read: bool) -> Instant {
+        let waits = &self.shared.waits;
+        let mut next = self.heartbeat.due();
+        if let Some((_, message)) = &self.receive_timer
+            && may_read
+        {
+            next = next.min(message.deadline(waits.arrival));
+        }
+        if let Some(send_timer) = &self.send_timer {
+            next = next.min(send_timer.deadline());
+        }
+        next
+    }
+
+    /// When to try reading again, if a rate limit or the memory budget forbids it now.
+    fn wait_before_reading(&mut self, now: Instant) -> Option<Instant> {
+        let limits = &self.shared.limits;
+        let over_rate = [
+            ("read_bytes", self.read_bytes.wait(limits.read_bytes, now)),
+            (
+                "read_messages",
+                self.read_messages.wait(limits.read_messages, now),
+            ),
+        ];
+        let mut over_rate = over_rate.into_iter();
+        let over_rate = over_rate.find_map(|(limit, wait)| Some((limit, wait?)));
+        let was_over = std::mem::replace(&mut self.over_rate, over_rate.map(|(limit, _)| limit));
+        if let Some((limit, wait)) = over_rate {
+            if was_over.is_none() {
+                self.shared.metrics.record_limit(limit);
+            }
+            return Some(now + wait);
+        }
+        if !self.memory.may_read() {
+            return Some(now + MEMORY_POLL_INTERVAL);
+        }
+        None
+    }
+}
+
+async fn reserve<'link>(
+    link: Option<&'link LinkSender<ToWorker>>,
+) -> Option<Slot<'link, ToWorker>> {
+    match link {
+        Some(link) => link.reserve().await.ok(),
+        None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{FrontConfig, HostIdentity};
+    use crate::limits::address::AddressKey;
+    use crate::metrics::FrontMetrics;
+    use minca_record::signing::SigningKey;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::time::sleep;
+
+    const MESSAGE: usize = 60_000;
+
+    /// The host's end of a socket, and the worker's end of the link.
+    fn peer<S>(config: &FrontConfig, io: S) -> (Peer<S>, link::WorkerEnd)
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let (link, worker) = link::pair();
+        let identity = HostIdentity::of(SigningKey::from_scalar(&[1; 32]).unwrap());
+        let metrics = FrontMetrics::register(&prometheus::Registry::new()).unwrap();
+        let shared = Arc::new(Shared::new(
+            config,
+            identity,
+            Arc::new(crate::SingleWorker::new(link)),
+            metrics,
+        ));
+        let address = AddressKey::of([192, 0, 2, 1].into());
+        let permit = shared.sockets.try_acquire(address, Instant::now()).unwrap();
+        permit.mailbox.open();
+        (Peer::new(shared, permit, io, Vec::new()), worker)
+    }
+
+    /// How a socket ends if its peer reads `piece` bytes every 10 ms; `None` if it survives.
+    async fn outcome_for_reader(piece: usize) -> Option<Disconnect> {
+        let mut config = FrontConfig::default();
+        config.waits.stalled = Duration::from_millis(500);
+        config.limits.min_send_rate = 10_000;
+        // The pipe buffers only one read.
+        let (io, mut client) = duplex(piece);
+        let (mut peer, _worker) = peer(&config, io);
+        peer.permit.mailbox.send(vec![0; MESSAGE].into(), false);
+        let serving = async {
+            loop {
+                if let Err(end) = peer.next_event(true, 0, None, None).await {
+                    return end;
+                }
+            }
+        };
+        let taking = async {
+            let mut bytes = vec![0; piece];
+            let mut taken = 0;
+            while taken < MESSAGE {
+                taken += client.read(&mut bytes).await.unwrap();
+                sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::select! {
+            end = serving => Some(end),
+            () = taking => None,
+        }
+    }
+
+    #[tokio::test]
+    async fn reading_a_large_message_yields() {
+        const LONG: u32 = 4 << 20;
+        let (io, mut client) = duplex(2 * LONG as usize);
+        let (mut peer, _worker) = peer(&FrontConfig::default(), io);
+        peer.socket.decoder.admitted(2 * LONG as usize);
+        let mut frame = vec![0x82, 0xff, 0, 0, 0, 0];
+        frame.extend_from_slice(&LONG.to_be_bytes());
+        frame.resize(frame.len() + LONG as usize, 0);
+        client.write_all(&frame).await.unwrap();
+        // Resets the task's cooperative budget.
+        tokio::task::yield_now().await;
+        let reading = async {
+            while !matches!(
+                peer.next_event(true, 0, None, None).await,
+                Ok(Event::Message(_))
+            ) {}
+        };
+        // The second branch completes as soon as the first yields.
+        tokio::select! {
+            biased;
+            () = reading => panic!("the whole message was read without yielding"),
+            () = std::future::ready(()) => {}
+        }
+        assert!((1..1 << 20).contains(&peer.socket.decoder.buffered_bytes()));
+    }
+
+    #[tokio::test]
+    async fn only_readers_below_the_minimum_rate_are_dropped() {
+        let stalled = Some(Disconnect::Dropped(DropReason::Stalled));
+        assert_eq!(outcome_for_reader(10).await, stalled);
+        // Takes twice the stall timeout.
+        assert_eq!(outcome_for_reader(600).await, None);
+    }
+}

@@ -1,0 +1,73 @@
+//! A socket's lifecycle: handshake, relay and close.
+
+use super::{closing, handshake, relay};
+use crate::connection::mailbox::CloseCommand;
+use crate::connection::peer::{Disconnect, Peer};
+use crate::http::server::Upgrade;
+use crate::routing::Route;
+use crate::shared::{Phase, Shared};
+use link::ToWorker;
+use minca_sync::close::Close;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::timeout;
+
+/// Serves one socket from the `101` until it closes.
+pub(crate) async fn serve<S>(upgrade: Upgrade<S>, shared: Arc<Shared>)
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let mut peer = Peer::new(
+        Arc::clone(&shared),
+        upgrade.permit,
+        upgrade.io,
+        upgrade.unread,
+    );
+    tokio::select! {
+        () = run(&mut peer, upgrade.target) => {}
+        () = shared.reached(Phase::Stopped) => {}
+    }
+}
+
+async fn run<S>(peer: &mut Peer<S>, target: String)
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    // The route lives until the socket is closed, which is when the worker is told.
+    let route = Box::pin(handshake::run(peer, target)).await;
+    let end = match &route {
+        Ok(route) => serve_admitted(peer, route).await,
+        Err(end) => *end,
+    };
+    tracing::debug!(?end, "closing a socket");
+    let _gauge = peer.shared.metrics.socket_in("closing");
+    // Memory pressure can evict the socket before its output is written.
+    let mailbox = Arc::clone(&peer.permit.mailbox);
+    tokio::select! {
+        () = Box::pin(closing::close(peer, end)) => {}
+        () = mailbox.dropped() => {}
+    }
+}
+
+async fn serve_admitted<S>(peer: &mut Peer<S>, route: &Route) -> Disconnect
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let _gauge = peer.shared.metrics.socket_in("open");
+    if peer.shared.phase() >= Phase::Draining {
+        // The welcome still goes out, which resets the client's redial backoff.
+        peer.permit
+            .mailbox
+            .close(CloseCommand::AfterOutput(Close::ShuttingDown.code()));
+    }
+    let end = relay::run(peer, route).await;
+    let is = |close: Close| matches!(end, Disconnect::Close { code, .. } if code == close.code());
+    if is(Close::ShuttingDown) || is(Close::InternalError) {
+        peer.permit.allow_redial();
+    } else if is(Close::TooBig) {
+        let connection = route.id();
+        let report = route.link().send(ToWorker::Oversized { connection });
+        let _ = Box::pin(timeout(peer.shared.waits.grace, report)).await;
+    }
+    end
+}

@@ -1,0 +1,70 @@
+//! A per-address concurrency limit.
+
+use crate::limits::address::AddressKey;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Counts HTTP connections, or proxied requests, by address.
+#[derive(Debug, Default)]
+pub(crate) struct AddressLimiter {
+    counts: Mutex<HashMap<AddressKey, usize>>,
+}
+
+/// Released on drop.
+#[derive(Debug)]
+pub(crate) struct AddressPermit {
+    all: Arc<AddressLimiter>,
+    address: AddressKey,
+}
+
+impl AddressLimiter {
+    /// `None` if the address already has `limit` permits.
+    pub(crate) fn try_acquire(
+        self: &Arc<Self>,
+        address: AddressKey,
+        limit: usize,
+    ) -> Option<AddressPermit> {
+        let mut counts = self.counts.lock();
+        let has = counts.get(&address).copied().unwrap_or(0);
+        if has >= limit {
+            return None;
+        }
+        counts.insert(address, has + 1);
+        Some(AddressPermit {
+            all: Arc::clone(self),
+            address,
+        })
+    }
+}
+
+impl Drop for AddressPermit {
+    fn drop(&mut self) {
+        let mut counts = self.all.counts.lock();
+        if let Some(count) = counts.get_mut(&self.address) {
+            *count -= 1;
+            if *count == 0 {
+                counts.remove(&self.address);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_counted_separately_and_removed_when_idle() {
+        let all = Arc::new(AddressLimiter::default());
+        let [one, two] = [1, 2].map(|last| AddressKey::of([192, 0, 2, last].into()));
+        let first = all.try_acquire(one, 1);
+        assert!(first.is_some());
+        assert!(all.try_acquire(one, 1).is_none());
+        let second = all.try_acquire(two, 1);
+        assert!(second.is_some());
+        drop((first, second));
+        assert!(all.counts.lock().is_empty());
+        assert!(all.try_acquire(one, 0).is_none());
+    }
+}

@@ -1,0 +1,447 @@
+//! The memory budget for buffered messages, and its eviction policy (04 §7.2).
+//!
+//! A socket is evicted only for memory that its peer pins: incomplete messages, unread output, and
+//! messages delayed by the peer's rate limit. A backlog at the host causes only backpressure.
+
+use crate::config::Limits;
+use crate::connection::mailbox::{CloseCommand, Mailbox};
+use crate::limits::address::AddressKey;
+use crate::metrics::FrontMetrics;
+use link::ConnectionId;
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+#[derive(Debug)]
+pub(crate) struct MemoryBudget {
+    limit: usize,
+    limit_per_address: usize,
+    /// Sockets that each pin fewer bytes than this cannot exhaust the budget.
+    fair_share: usize,
+    inner: Mutex<Inner>,
+    metrics: FrontMetrics,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    total: usize,
+    /// The part of `total` that the host frees without any action by a peer.
+    backlog: usize,
+    addresses: HashMap<AddressKey, AddressUsage>,
+    /// Addresses with heavy sockets, ordered by pinned bytes.
+    heaviest: BTreeSet<(usize, AddressKey)>,
+    /// The socket being evicted. Evictions are serial, because memory is freed only when one
+    /// completes.
+    evicting: Option<ConnectionId>,
+}
+
+#[derive(Debug, Default)]
+struct AddressUsage {
+    bytes: usize,
+    backlog: usize,
+    /// Sockets that pin at least a fair share. Only these are evicted.
+    heavy: HashMap<ConnectionId, (MemoryUsage, Arc<Mailbox>)>,
+    /// Bytes that heavy sockets pin in incomplete messages. `others` is the rest.
+    unfinished: usize,
+    others: usize,
+}
+
+/// One socket's buffered bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MemoryUsage {
+    /// Complete inbound messages that the worker has not processed.
+    pub(crate) in_flight: usize,
+    /// Whether the peer's own rate limit is delaying them.
+    pub(crate) is_throttled: bool,
+    /// The incomplete inbound message.
+    pub(crate) unfinished: usize,
+    /// When that message began.
+    pub(crate) unfinished_since: Option<Instant>,
+    /// Queued output.
+    pub(crate) unsent: usize,
+}
+
+/// One socket's part of the budget, released on drop.
+#[derive(Debug)]
+pub(crate) struct MemoryShare {
+    memory: Arc<MemoryBudget>,
+    connection: ConnectionId,
+    address: AddressKey,
+    mailbox: Arc<Mailbox>,
+    usage: MemoryUsage,
+}
+
+impl MemoryUsage {
+    fn bytes(&self) -> usize {
+        self.in_flight + self.unfinished + self.unsent
+    }
+
+    /// Pinned bytes, excluding an incomplete message.
+    fn others(&self) -> usize {
+        self.unsent + if self.is_throttled { self.in_flight } else { 0 }
+    }
+
+    /// Bytes that the peer prevents the host from freeing.
+    fn pinned(&self) -> usize {
+        self.unfinished + self.others()
+    }
+}
+
+impl MemoryBudget {
+    pub(crate) fn new(limits: &Limits, metrics: FrontMetrics) -> Self {
+        Self {
+            limit: limits.message_memory,
+            limit_per_address: limits.message_memory_per_address,
+            fair_share: (limits.message_memory / limits.sockets.max(1)).max(1),
+            inner: Mutex::default(),
+            metrics,
+        }
+    }
+
+    /// Whether the global budget is exhausted.
+    pub(crate) fn is_full(&self) -> bool {
+        self.inner.lock().total >= self.limit
+    }
+
+    pub(crate) fn share(
+        self: &Arc<Self>,
+        connection: ConnectionId,
+        address: AddressKey,
+        mailbox: Arc<Mailbox>,
+    ) -> MemoryShare {
+        MemoryShare {
+            memory: Arc::clone(self),
+            connection,
+            address,
+            mailbox,
+            usage: MemoryUsage::default(),
+        }
+    }
+
+    /// Evicts a socket of the heaviest address if the global budget is exhausted, or of `address`
+    /// if only its own budget is.
+    fn evict_if_needed(&self, mut inner: MutexGuard<'_, Inner>, address: AddressKey) {
+        if inner.evicting.is_some() {
+            return;
+        }
+        let culprit = if inner.total >= self.limit {
+            inner.heaviest.last().map(|(_, heaviest)| *heaviest)
+        } else {
+            (inner.of(address) >= self.limit_per_address).then_some(address)
+        };
+        // Backpressure interrupts honest uploads in mid-message. They resume once the backlog drains.
+        let will_drain = |of: &AddressUsage| {
+            let (retained, limit) = match inner.total >= self.limit {
+                true => (inner.total - inner.backlog, self.limit),
+                false => (of.bytes - of.backlog, self.limit_per_address),
+            };
+            of.unfinished > of.others && retained < limit / 4 * 3
+        };
+        let victim = culprit
+            .and_then(|culprit| inner.addresses.get(&culprit))
+            .filter(|of| !will_drain(of))
+            .and_then(AddressUsage::eviction_candidate);
+        if let Some((connection, mailbox)) = victim {
+            inner.evicting = Some(connection);
+            drop(inner);
+            mailbox.close(CloseCommand::Drop);
+            self.metrics.record_limit("message_memory");
+        }
+    }
+}
+
+impl Inner {
+    fn of(&self, address: AddressKey) -> usize {
+        self.addresses.get(&address).map_or(0, |of| of.bytes)
+    }
+
+    /// Updates the totals for a socket's new usage.
+    fn change(&mut self, share: &MemoryShare, to: MemoryUsage) {
+        let from = share.usage;
+        let address = share.address;
+        self.total = (self.total + to.bytes()).saturating_sub(from.bytes());
+        let per_address = self.addresses.entry(address).or_default();
+        per_address.bytes = (per_address.bytes + to.bytes()).saturating_sub(from.bytes());
+        let backlog = |usage: MemoryUsage| match usage.others() < share.memory.fair_share {
+            true => usage.in_flight,
+            false => 0,
+        };
+        self.backlog = self.backlog + backlog(to) - backlog(from);
+        per_address.backlog = per_address.backlog + backlog(to) - backlog(from);
+        let pinned = per_address.pinned();
+        per_address.set_heavy(share, to);
+        let now_pinned = per_address.pinned();
+        if per_address.bytes == 0 {
+            self.addresses.remove(&address);
+        }
+        if now_pinned != pinned {
+            self.heaviest.remove(&(pinned, address));
+            if now_pinned > 0 {
+                self.heaviest.insert((now_pinned, address));
+            }
+        }
+    }
+}
+
+impl AddressUsage {
+    /// Bytes pinned by the address's heavy sockets.
+    fn pinned(&self) -> usize {
+        self.unfinished + self.others
+    }
+
+    fn set_heavy(&mut self, share: &MemoryShare, usage: MemoryUsage) {
+        if let Some((was, _)) = self.heavy.remove(&share.connection) {
+            self.unfinished -= was.unfinished;
+            self.others -= was.others();
+        }
+        if usage.pinned() >= share.memory.fair_share {
+            self.unfinished += usage.unfinished;
+            self.others += usage.others();
+            let entry = (usage, Arc::clone(&share.mailbox));
+            self.heavy.insert(share.connection, entry);
+        }
+    }
+
+    /// The socket with the oldest incomplete message if those dominate, otherwise the one that pins
+    /// the most.
+    fn eviction_candidate(&self) -> Option<(ConnectionId, Arc<Mailbox>)> {
+        let heavy = self.heavy.iter();
+        let victim = if self.unfinished > self.others {
+            heavy
+                .filter(|(_, (usage, _))| usage.unfinished > 0)
+                .min_by_key(|(connection, (usage, _))| (usage.unfinished_since, **connection))
+        } else {
+            heavy.max_by_key(|(connection, (usage, _))| (usage.pinned(), **connection))
+        };
+        victim.map(|(connection, (_, mailbox))| (*connection, Arc::clone(mailbox)))
+    }
+}
+
+impl MemoryShare {
+    /// Records the socket's current usage.
+    pub(crate) fn set(&mut self, usage: MemoryUsage) {
+        if usage == self.usage {
+            return;
+        }
+        let mut inner = self.memory.inner.lock();
+        inner.change(self, usage);
+        self.usage = usage;
+        self.memory.metrics.message_memory.set(inner.total as i64);
+        self.memory.evict_if_needed(inner, self.address);
+    }
+
+    /// Whether both the global and the address's budget allow reading.
+    pub(crate) fn may_read(&self) -> bool {
+        let inner = self.memory.inner.lock();
+        if inner.total < self.memory.limit && inner.of(self.address) < self.memory.limit_per_address
+        {
+            return true;
+        }
+        // The address may have exceeded its budget during another eviction.
+        self.memory.evict_if_needed(inner, self.address);
+        false
+    }
+}
+
+impl Drop for MemoryShare {
+    fn drop(&mut self) {
+        let mut inner = self.memory.inner.lock();
+        inner.change(self, MemoryUsage::default());
+        if inner.evicting == Some(self.connection) {
+            inner.evicting = None;
+        }
+        self.memory.metrics.message_memory.set(inner.total as i64);
+        self.memory.evict_if_needed(inner, self.address);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    /// A budget of 100 bytes, 60 per address. The fair share is 10.
+    fn memory() -> Arc<MemoryBudget> {
+        let limits = Limits {
+            message_memory: 100,
+            message_memory_per_address: 60,
+            sockets: 10,
+            ..Limits::default()
+        };
+        let metrics = FrontMetrics::register(&prometheus::Registry::new()).unwrap();
+        Arc::new(MemoryBudget::new(&limits, metrics))
+    }
+
+    /// A socket of 192.0.2.`last`.
+    fn socket(memory: &Arc<MemoryBudget>, connection: u64, last: u8) -> MemoryShare {
+        let address = AddressKey::of([192, 0, 2, last].into());
+        memory.share(ConnectionId(connection), address, Arc::default())
+    }
+
+    fn unsent(bytes: usize) -> MemoryUsage {
+        MemoryUsage {
+            unsent: bytes,
+            ..MemoryUsage::default()
+        }
+    }
+
+    fn in_flight(bytes: usize) -> MemoryUsage {
+        MemoryUsage {
+            in_flight: bytes,
+            ..MemoryUsage::default()
+        }
+    }
+
+    fn throttled(bytes: usize) -> MemoryUsage {
+        MemoryUsage {
+            is_throttled: true,
+            ..in_flight(bytes)
+        }
+    }
+
+    fn unfinished(bytes: usize, since: Instant) -> MemoryUsage {
+        MemoryUsage {
+            unfinished: bytes,
+            unfinished_since: Some(since),
+            ..MemoryUsage::default()
+        }
+    }
+
+    fn is_evicted(share: &MemoryShare) -> bool {
+        share.mailbox.close_command() == Some(CloseCommand::Drop)
+    }
+
+    #[test]
+    fn unread_output_evicts_the_heaviest_address_one_socket_at_a_time() {
+        let memory = memory();
+        let mut greedy: Vec<_> = (0..3).map(|n| socket(&memory, n, 1)).collect();
+        let mut single = socket(&memory, 3, 2);
+        let mut other = socket(&memory, 4, 3);
+        single.set(unsent(30));
+        for (share, bytes) in greedy.iter_mut().zip([12, 15, 13]) {
+            share.set(unsent(bytes));
+        }
+        other.set(in_flight(29));
+        assert!(other.may_read());
+        // The socket that exhausts the budget is not necessarily the one evicted.
+        other.set(in_flight(44));
+        assert!(memory.is_full());
+        assert!(!other.may_read());
+        let evicted = |greedy: &[MemoryShare]| greedy.iter().map(is_evicted).collect::<Vec<_>>();
+        assert_eq!(evicted(&greedy), [false, true, false]);
+        greedy.remove(1);
+        // One eviction frees enough.
+        assert!(other.may_read());
+        assert_eq!(evicted(&greedy), [false, false]);
+        // The other address is now the heaviest.
+        other.set(in_flight(45));
+        assert!(is_evicted(&single));
+        assert_eq!(evicted(&greedy), [false, false]);
+    }
+
+    #[test]
+    fn only_throttled_sockets_are_evicted_for_inbound_messages() {
+        let memory = memory();
+        let mut greedy: Vec<_> = (0..3).map(|n| socket(&memory, n, 1)).collect();
+        let mut waiting = socket(&memory, 3, 2);
+        waiting.set(in_flight(50));
+        for (share, bytes) in greedy.iter_mut().zip([16, 18, 16]) {
+            share.set(in_flight(bytes));
+        }
+        assert!(memory.is_full());
+        assert!(!greedy.iter().any(is_evicted));
+        greedy[0].set(throttled(16));
+        assert!(is_evicted(&greedy[0]));
+        greedy.remove(0);
+        assert!(!memory.is_full());
+        greedy[0].set(throttled(18));
+        greedy[1].set(throttled(40));
+        let evicted: Vec<_> = greedy.iter().map(is_evicted).collect();
+        assert_eq!(evicted, [false, true]);
+        assert!(!is_evicted(&waiting));
+    }
+
+    #[test]
+    fn eviction_continues_until_within_budget() {
+        let memory = memory();
+        let mut sockets: Vec<_> = (0..4u8).map(|n| socket(&memory, n.into(), n)).collect();
+        for share in &mut sockets {
+            share.set(unsent(40));
+        }
+        let mut ended = 0;
+        while let Some(index) = sockets.iter().position(is_evicted) {
+            assert!(memory.is_full());
+            sockets.remove(index);
+            ended += 1;
+        }
+        assert_eq!(ended, 2);
+        assert!(!memory.is_full());
+    }
+
+    #[test]
+    fn the_oldest_incomplete_message_of_the_heaviest_address_is_evicted() {
+        let memory = memory();
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut older = socket(&memory, 0, 1);
+        older.set(unfinished(45, at(0)));
+        let mut heaviest: Vec<_> = (1..4).map(|n| socket(&memory, n, 2)).collect();
+        for (share, (bytes, since)) in heaviest.iter_mut().zip([(20, 3), (15, 1), (20, 2)]) {
+            share.set(unfinished(bytes, at(since)));
+        }
+        assert!(memory.is_full());
+        let evicted: Vec<_> = heaviest.iter().map(is_evicted).collect();
+        assert_eq!(evicted, [false, true, false]);
+        assert!(!is_evicted(&older));
+    }
+
+    #[test]
+    fn an_upload_is_paused_and_not_dropped_while_the_backlog_can_drain() {
+        // The limit of one address, then the global one.
+        for (address, backlog) in [(1, 40), (2, 80)] {
+            let memory = memory();
+            let (mut upload, mut other) = (socket(&memory, 0, 1), socket(&memory, 1, address));
+            other.set(in_flight(backlog));
+            upload.set(unfinished(20, Instant::now()));
+            assert!(!upload.may_read() && !is_evicted(&upload));
+            other.set(in_flight(0));
+            assert!(upload.may_read());
+        }
+    }
+
+    #[test]
+    fn an_address_over_budget_loses_only_its_own_sockets() {
+        let memory = memory();
+        let mut other = socket(&memory, 1, 2);
+        other.set(unsent(35));
+        let mut waiting = socket(&memory, 2, 1);
+        waiting.set(in_flight(40));
+        let mut greedy = socket(&memory, 3, 1);
+        greedy.set(unsent(20));
+        assert!(other.may_read());
+        assert!(!waiting.may_read());
+        assert!(is_evicted(&greedy));
+        assert!(!is_evicted(&other));
+        assert!(!is_evicted(&waiting));
+        drop(greedy);
+        assert!(waiting.may_read());
+    }
+
+    #[test]
+    fn backlog_and_usage_below_the_fair_share_cause_no_eviction() {
+        let memory = memory();
+        let mut sockets: Vec<_> = (0..4u8).map(|n| socket(&memory, n.into(), n)).collect();
+        for share in &mut sockets {
+            share.set(MemoryUsage {
+                in_flight: 25,
+                ..unsent(9)
+            });
+        }
+        assert!(memory.is_full());
+        assert!(!sockets[0].may_read());
+        assert!(!sockets.iter().any(is_evicted));
+        sockets[0].set(unsent(10));
+        assert!(is_evicted(&sockets[0]));
+    }
+}

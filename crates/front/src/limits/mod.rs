@@ -1,0 +1,10 @@
+//! Connection limits, rate limits, timeouts and the memory budget (04 §7).
+
+pub(crate) mod address;
+pub(crate) mod concurrency;
+pub(crate) mod memory;
+pub(crate) mod rate;
+pub(crate) mod receive_timer;
+pub(crate) mod send_timer;
+pub(crate) mod sockets;
+pub(crate) mod suspended;

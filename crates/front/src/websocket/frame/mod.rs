@@ -1,0 +1,17 @@
+//! The WebSocket frame codec (RFC 6455, 04 §4).
+//!
+//! `tungstenite` parses and formats headers. Reassembly is ours, so that sizes are checked before
+//! buffering and idle sockets hold no buffers (docs/decisions/0003).
+
+mod decode;
+mod encode;
+mod utf8;
+
+#[cfg(test)]
+mod tests;
+
+pub(crate) use decode::{Decoder, FrameError, Incoming};
+pub(crate) use encode::{close_frame, data_frame_head, ping_frame, pong_frame};
+
+/// The longest payload of a control frame.
+pub(crate) const MAX_CONTROL_PAYLOAD: usize = 125;
