@@ -6,6 +6,9 @@
 use engine::rows::{Takes, Terms};
 use hosting::reasons::CARRY_SPACE_BYTES;
 use hosting::room::Fullness;
+use minca_record::content_id::ContentId;
+
+use crate::{StoreError, codec};
 
 /// `takes` of a row that takes in all versions.
 const ALL: i16 = 0;
@@ -37,6 +40,7 @@ pub(crate) struct Holding {
 pub(crate) struct HeldFor {
     /// The number of its row.
     pub(crate) space: i64,
+    id: Vec<u8>,
     /// What followed when this was last worked out.
     #[sqlx(flatten)]
     pub(crate) before: Holding,
@@ -93,6 +97,16 @@ impl Holding {
         let said = |it: &Holding| (it.carried, it.is_carry_space, it.takes);
         said(self) != said(before)
     }
+}
+
+/// The spaces whose owners must learn of their new state.
+pub(crate) fn spaces_to_notify(
+    changed: &[(&HeldFor, Holding)],
+) -> Result<Vec<ContentId>, StoreError> {
+    let changed = changed
+        .iter()
+        .filter(|(row, new)| new.is_news_after(&row.before));
+    changed.map(|(row, _)| codec::id(&row.id)).collect()
 }
 
 /// How much a carry space's subscriptions take, as its row has it.

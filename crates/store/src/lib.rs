@@ -19,6 +19,7 @@ mod batch;
 mod clock;
 mod cluster;
 mod codec;
+mod control;
 mod failure;
 mod files;
 mod folder;
@@ -57,6 +58,9 @@ pub use clock::{ClockProblem, ClockState, ClockStatus, ClockStore, RetentionCloc
 pub use cluster::notifications::{Listener, Topic};
 pub use cluster::snapshot::{ClusterSnapshot, LeaseStatus, WorkerStatus};
 pub use cluster::{ClusterStore, WorkerInfo, WorkerLoad};
+pub use control::{
+    ChangeKind, Control, ControlError, ControlStore, FlushStatus, PauseState, Scope, SpaceChange,
+};
 pub use files::{DroppedFile, FileUpload, KeptFile};
 pub use folder::{make_folder, sync_folder};
 pub use lease::{Holder, LeaderLease, Lease, Shard, TakeLease};
@@ -208,6 +212,9 @@ pub enum BatchError {
 /// Where a host's entries live. One conformance suite runs against every kind.
 #[async_trait]
 pub trait Store: ClockStore + ClusterStore + Send + Sync + 'static {
+    /// The outbox, flush requests and bucket pause. Handlers use [`Control`] instead.
+    fn control(&self) -> &dyn ControlStore;
+
     /// How many shards spaces are divided into.
     fn shards(&self) -> u32;
 

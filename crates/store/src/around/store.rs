@@ -19,6 +19,10 @@ use crate::{
 
 #[async_trait]
 impl<A: Around> Store for StoreAround<A> {
+    fn control(&self) -> &dyn crate::ControlStore {
+        self.store.control()
+    }
+
     fn shards(&self) -> u32 {
         self.store.shards()
     }

@@ -17,6 +17,8 @@ pub enum Topic {
     Control,
     /// A shard owner has applied control changes.
     ControlApplied,
+    /// A flush was requested, or bucket maintenance was paused or resumed.
+    Maintenance,
     /// A subscription changed.
     Subscriptions,
     /// Subscriptions were backed up to the bucket.
@@ -32,6 +34,7 @@ impl Topic {
             Topic::Cluster => "cluster",
             Topic::Control => "control",
             Topic::ControlApplied => "control_applied",
+            Topic::Maintenance => "maintenance",
             Topic::Subscriptions => "subscriptions",
             Topic::SubscriptionsBackedUp => "subscriptions_backed_up",
             Topic::Addresses => "addresses",

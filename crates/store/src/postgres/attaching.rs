@@ -7,12 +7,13 @@ use hosting::subscription::{Carry, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use sqlx::PgConnection;
 
+use super::control::enqueue;
 use super::error::failed;
 use super::holding::{make, settle};
 use super::passes;
 use crate::codec::{id, to_integer};
 use crate::subscriptions::{OWN_PASS, asked_by_itself};
-use crate::{NewSpace, StoreError};
+use crate::{ChangeKind, NewSpace, StoreError};
 
 const ATTACH: &str = "INSERT INTO carry_spaces
         (carry, account, is_suspended, read_key, constitution)
@@ -59,7 +60,10 @@ pub(super) async fn attach(
     settle(connection, shards, spaces, locked).await?;
     match carry {
         // A new invite may open passes that the previous one did not.
-        Some(_) => passes::note_all(connection, spaces).await,
+        Some(_) => {
+            passes::note_all(connection, spaces).await?;
+            enqueue(connection, spaces, ChangeKind::Hosting).await
+        }
         None => Ok(()),
     }
 }

@@ -43,17 +43,26 @@ pub(super) async fn begin_deleting(
     lease: &Lease,
     space: &ContentId,
 ) -> Result<bool, StoreError> {
-    let (mut transaction, space) = begin_for_space(pool, lease, space).await?;
+    let (mut transaction, _) = begin_for_space(pool, lease, space).await?;
+    let is_marked = mark(&mut transaction, space).await?;
+    transaction.commit().await?;
+    Ok(is_marked)
+}
+
+/// Marks a space for deletion. False if it is unknown or hosted.
+pub(super) async fn mark(
+    connection: &mut sqlx::PgConnection,
+    space: &ContentId,
+) -> Result<bool, StoreError> {
     let begun = sqlx::query(
         "UPDATE spaces SET delete_at = NULL,
              deleting_since = coalesce(deleting_since, clock_timestamp())
-         WHERE space = $1 AND NOT carried AND NOT by_operator",
+         WHERE id = $1 AND NOT carried AND NOT by_operator",
     )
-    .bind(space)
-    .execute(&mut *transaction)
+    .bind(space.digest().as_slice())
+    .execute(connection)
     .await
     .map_err(failed)?;
-    transaction.commit().await?;
     Ok(begun.rows_affected() == 1)
 }
 

@@ -11,13 +11,14 @@ use minca_record::content_id::ContentId;
 use sqlx::PgConnection;
 
 use super::commit::column;
+use super::control::enqueue;
 use super::error::failed;
 use super::lease::to_number;
 use super::read::digests;
 use super::shard_of;
-use crate::StoreError;
 use crate::codec::id;
-use crate::holding::{HeldFor, Holding};
+use crate::holding::{HeldFor, Holding, spaces_to_notify};
+use crate::{ChangeKind, StoreError};
 
 /// Names the lock of all reasons ("rsns").
 const REASONS_LOCK: i32 = 0x7273_6e73;
@@ -105,7 +106,7 @@ const MAKE: &str = "WITH wanted AS MATERIALIZED (
 ///
 /// Asked whether there are any by EXISTS, Postgres may go through all passes once, and not look for
 /// those of each space.
-const HELD_FOR: &str = "SELECT s.space, s.carried, s.is_carry_space, s.takes,
+const HELD_FOR: &str = "SELECT s.space, s.id, s.carried, s.is_carry_space, s.takes,
         s.is_unexplained, s.delete_at, s.by_operator, s.keep_until,
         (SELECT true FROM suspended WHERE space = s.id) IS NOT NULL AS is_suspended,
         s.deleting_since IS NOT NULL AS is_being_deleted,
@@ -178,6 +179,12 @@ pub(super) async fn settle(
     if changed.is_empty() {
         return Ok(());
     }
+    enqueue(
+        connection,
+        &spaces_to_notify(&changed)?,
+        ChangeKind::Hosting,
+    )
+    .await?;
     sqlx::query(HOLD)
         .bind(column(&changed, |(it, _)| it.space))
         .bind(column(&changed, |(_, now)| now.carried))

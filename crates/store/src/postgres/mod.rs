@@ -13,6 +13,7 @@ mod collection_name;
 mod commit;
 mod compacting;
 mod connect;
+mod control;
 mod deleting;
 mod error;
 mod facts;
@@ -78,6 +79,7 @@ pub struct PostgresStore {
     longest_step: Duration,
     /// Into how many shards the database is divided, for good.
     shards: u32,
+    maintenance: std::sync::Arc<tokio::sync::RwLock<()>>,
 }
 
 impl PostgresStore {
@@ -103,6 +105,10 @@ fn shard_of(space: &ContentId, shards: u32) -> Shard {
 
 #[async_trait]
 impl Store for PostgresStore {
+    fn control(&self) -> &dyn crate::ControlStore {
+        self
+    }
+
     fn shards(&self) -> u32 {
         self.shards
     }

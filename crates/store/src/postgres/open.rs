@@ -94,6 +94,7 @@ impl PostgresStore {
             notifications: Notifications::new(options),
             longest_step: options.longest_step(),
             shards,
+            maintenance: Default::default(),
         })
     }
 }

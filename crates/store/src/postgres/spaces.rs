@@ -1,16 +1,17 @@
 //! Which spaces the hosts hold.
 
 use minca_record::content_id::ContentId;
-use sqlx::Row;
 use sqlx::postgres::PgRow;
+use sqlx::{PgConnection, Row};
 
+use super::control::enqueue;
 use super::error::failed;
 use super::holding::settle;
 use super::lease::{begin_fenced, begin_fenced_for_reasons, to_number};
 use super::pool::Pool;
 use super::shard_of;
 use crate::codec::{count, did, door_of, id, to_limit};
-use crate::{CarriedSpace, Door, Lease, NewSpace, Shard, StoreError};
+use crate::{CarriedSpace, ChangeKind, Door, Lease, NewSpace, Shard, StoreError};
 
 /// Writes a space's row where it is new or changes. The constitution is what the id is
 /// the id of, so one that is there is the same one. A revision begins with the time: a
@@ -47,26 +48,37 @@ pub(super) async fn carry(
     }
     let spaces = std::slice::from_ref(&space.space);
     let (mut transaction, _) = begin_fenced_for_reasons(pool, lease, spaces).await?;
+    let carried = add(&mut transaction, shards, space).await?;
+    transaction.commit().await?;
+    Ok(carried)
+}
+
+/// Adds the operator's reference to a space, or changes its read key.
+pub(super) async fn add(
+    connection: &mut PgConnection,
+    shards: u32,
+    space: &NewSpace,
+) -> Result<CarriedSpace, StoreError> {
+    let spaces = std::slice::from_ref(&space.space);
     sqlx::query(CARRY)
         .bind(space.space.digest().as_slice())
-        .bind(to_number(lease.shard)?)
+        .bind(to_number(shard_of(&space.space, shards))?)
         .bind(space.read_key.map(|key| key.to_string()))
         .bind(space.constitution.as_slice())
-        .execute(&mut *transaction)
+        .execute(&mut *connection)
         .await
         .map_err(failed)?;
     let deleting = sqlx::query("SELECT FROM spaces WHERE id = $1 AND deleting_since IS NOT NULL")
         .bind(space.space.digest().as_slice())
-        .fetch_optional(&mut *transaction)
+        .fetch_optional(&mut *connection)
         .await
         .map_err(failed)?;
     if deleting.is_some() {
-        transaction.roll_back().await?;
         return Err(StoreError::Deleting);
     }
     // Its row is there by now, and locked.
     settle(
-        &mut transaction,
+        connection,
         shards,
         spaces,
         &spaces.iter().copied().collect(),
@@ -74,12 +86,11 @@ pub(super) async fn carry(
     .await?;
     let row = sqlx::query(HELD)
         .bind(space.space.digest().as_slice())
-        .fetch_one(&mut *transaction)
+        .fetch_one(&mut *connection)
         .await
         .map_err(failed)?;
-    let carried = carried_space(&row)?;
-    transaction.commit().await?;
-    Ok(carried)
+    enqueue(connection, &[space.space], ChangeKind::ReadKey).await?;
+    carried_space(&row)
 }
 
 /// What is stored stays, until others who ask for the space do so no more and say for how long.
@@ -98,23 +109,26 @@ pub(super) async fn stop_carrying(
         return Err(StoreError::Fenced);
     }
     let spaces = std::slice::from_ref(space);
-    let (mut transaction, locked) = begin_fenced(pool, lease, spaces).await?;
-    let stopped = sqlx::query(STOP_CARRYING)
-        .bind(space.digest().as_slice())
-        .execute(&mut *transaction)
-        .await
-        .map_err(failed)?;
-    if stopped.rows_affected() == 1 {
-        settle(
-            &mut transaction,
-            shards,
-            spaces,
-            &locked.into_keys().collect(),
-        )
-        .await?;
-    }
+    let (mut transaction, _) = begin_fenced(pool, lease, spaces).await?;
+    let is_removed = remove(&mut transaction, shards, space).await?;
     transaction.commit().await?;
-    Ok(stopped.rows_affected() == 1)
+    Ok(is_removed)
+}
+
+/// Removes the operator's reference to a space. Returns whether there was one.
+pub(super) async fn remove(
+    connection: &mut PgConnection,
+    shards: u32,
+    space: &ContentId,
+) -> Result<bool, StoreError> {
+    let query = sqlx::query(STOP_CARRYING).bind(space.digest().as_slice());
+    let removed = query.execute(&mut *connection).await.map_err(failed)?;
+    if removed.rows_affected() == 0 {
+        return Ok(false);
+    }
+    settle(connection, shards, &[*space], &[*space].into()).await?;
+    enqueue(connection, &[*space], ChangeKind::Hosting).await?;
+    Ok(true)
 }
 
 /// Spaces of a shard, by a statement that takes its number and how many are wanted.

@@ -1,15 +1,16 @@
 //! Carry spaces that subscriptions have attached, and spaces that pay for themselves.
 
-use hosting::subscription::{Carry, Subscription};
+use hosting::subscription::{Carry, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use sqlx::SqliteConnection;
 
+use super::control::{enqueue, tag_detached};
 use super::error::failed;
 use super::holding::{make, settle};
 use super::passes;
 use crate::codec::{id, to_integer};
 use crate::subscriptions::{OWN_PASS, asked_by_itself};
-use crate::{NewSpace, StoreError};
+use crate::{ChangeKind, NewSpace, StoreError};
 
 const ATTACH: &str =
     "INSERT INTO carry_spaces (carry, account, is_suspended, read_key, constitution)
@@ -85,7 +86,8 @@ async fn attach_carry_space(
     }
     settle(connection, &[carry.space]).await?;
     // A new invite may open passes that the previous one did not.
-    passes::note_all(connection, &carry.space).await
+    passes::note_all(connection, &carry.space).await?;
+    enqueue(connection, &[carry.space], ChangeKind::Hosting).await
 }
 
 /// Has what a carry space asked for be kept for so long.
@@ -106,6 +108,7 @@ pub(super) const KEEP_UNTIL: &str =
 /// unless another has it too.
 pub(super) async fn detach(
     connection: &mut SqliteConnection,
+    subscription: &SubscriptionId,
     carry: &ContentId,
     delete_at: u64,
 ) -> Result<(), StoreError> {
@@ -143,5 +146,6 @@ pub(super) async fn detach(
     for space in passed {
         spaces.push(id(&space)?);
     }
-    settle(connection, &spaces).await
+    settle(connection, &spaces).await?;
+    tag_detached(connection, &spaces, subscription).await
 }

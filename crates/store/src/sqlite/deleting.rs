@@ -39,17 +39,26 @@ pub(super) async fn begin_deleting(
     lease: &Lease,
     space: &ContentId,
 ) -> Result<bool, StoreError> {
-    let (mut transaction, space) = begin_for_space(writer, lease, space).await?;
+    let (mut transaction, _) = begin_for_space(writer, lease, space).await?;
+    let is_marked = mark(&mut transaction, space).await?;
+    transaction.commit().await.map_err(failed)?;
+    Ok(is_marked)
+}
+
+/// Marks a space for deletion. False if it is unknown or hosted.
+pub(super) async fn mark(
+    connection: &mut sqlx::SqliteConnection,
+    space: &ContentId,
+) -> Result<bool, StoreError> {
     let begun = sqlx::query(
         "UPDATE spaces SET delete_at = NULL,
              deleting_since = coalesce(deleting_since, CAST(unixepoch('subsec') * 1000 AS INTEGER))
-         WHERE space = ?1 AND carried = 0 AND by_operator = 0",
+         WHERE id = ?1 AND carried = 0 AND by_operator = 0",
     )
-    .bind(space)
-    .execute(&mut *transaction)
+    .bind(space.digest().as_slice())
+    .execute(connection)
     .await
     .map_err(failed)?;
-    transaction.commit().await.map_err(failed)?;
     Ok(begun.rows_affected() == 1)
 }
 

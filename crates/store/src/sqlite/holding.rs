@@ -4,10 +4,11 @@ use minca_record::content_id::ContentId;
 use sqlx::SqliteConnection;
 
 use super::arrays::ids_json;
+use super::control::enqueue;
 use super::error::failed;
 use super::rows::write_rows;
-use crate::StoreError;
-use crate::holding::{HeldFor, Holding};
+use crate::holding::{HeldFor, Holding, spaces_to_notify};
+use crate::{ChangeKind, StoreError};
 
 /// Makes rows of spaces that are asked for and have none. A revision begins with the time, as for
 /// one that the operator has held.
@@ -28,7 +29,7 @@ const MAKE: &str = "INSERT INTO spaces
     ON CONFLICT (id) DO NOTHING";
 
 /// For whom spaces are held, as [`HeldFor`] has it. The least restricted pass decides `takes`.
-pub(super) const HELD_FOR: &str = "SELECT s.space, s.carried, s.is_carry_space, s.takes,
+pub(super) const HELD_FOR: &str = "SELECT s.space, s.id, s.carried, s.is_carry_space, s.takes,
         s.is_unexplained, s.delete_at, s.by_operator, s.keep_until,
         EXISTS (SELECT 1 FROM suspended WHERE space = s.id) AS is_suspended,
         s.deleting_since IS NOT NULL AS is_being_deleted,
@@ -81,6 +82,12 @@ pub(super) async fn settle(
         .map_err(failed)?;
     let changed = found.iter().map(|it| (it, it.holding()));
     let changed: Vec<(&HeldFor, Holding)> = changed.filter(|(it, now)| *now != it.before).collect();
+    enqueue(
+        connection,
+        &spaces_to_notify(&changed)?,
+        ChangeKind::Hosting,
+    )
+    .await?;
     write_rows(
         connection,
         HOLD_START,

@@ -13,6 +13,7 @@ mod clock;
 mod cluster;
 mod commit;
 mod compacting;
+mod control;
 mod deleting;
 mod error;
 mod facts;
@@ -79,10 +80,15 @@ pub struct SqliteStore {
     lock: Option<File>,
     detector: RollbackDetector,
     notifier: Notifier,
+    maintenance: std::sync::Arc<tokio::sync::RwLock<()>>,
 }
 
 #[async_trait]
 impl Store for SqliteStore {
+    fn control(&self) -> &dyn crate::ControlStore {
+        self
+    }
+
     fn shards(&self) -> u32 {
         1
     }

@@ -120,6 +120,7 @@ impl SqliteStore {
             lock: Some(lock),
             detector: Default::default(),
             notifier: Default::default(),
+            maintenance: Default::default(),
         })
     }
 }

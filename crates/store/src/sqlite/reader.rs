@@ -67,6 +67,7 @@ impl SqliteReader {
             lock: None,
             detector: Default::default(),
             notifier: Default::default(),
+            maintenance: Default::default(),
         };
         Ok(SqliteReader { store })
     }

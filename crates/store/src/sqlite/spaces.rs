@@ -2,14 +2,15 @@
 
 use minca_record::content_id::ContentId;
 use sqlx::sqlite::SqliteRow;
-use sqlx::{Row, SqlitePool};
+use sqlx::{Row, SqliteConnection, SqlitePool};
 
 use super::SHARD;
+use super::control::enqueue;
 use super::error::failed;
 use super::holding::settle;
 use super::lease::begin_fenced;
 use crate::codec::{count, did, door_of, id, to_limit};
-use crate::{CarriedSpace, Door, Lease, NewSpace, Shard, StoreError};
+use crate::{CarriedSpace, ChangeKind, Door, Lease, NewSpace, Shard, StoreError};
 
 /// The constitution is what the id is the id of, so one that is there is the same one. A revision
 /// begins with the time: a database that was lost may have had a row of the space, whose record in
@@ -33,36 +34,44 @@ pub(super) async fn carry(
     if lease.shard != SHARD {
         return Err(StoreError::Fenced);
     }
-    let read_key = space.read_key.map(|key| key.to_string());
     let mut transaction = begin_fenced(writer, lease).await?;
+    let carried = add(&mut transaction, space).await?;
+    transaction.commit().await.map_err(failed)?;
+    Ok(carried)
+}
+
+/// Adds the operator's reference to a space, or changes its read key.
+pub(super) async fn add(
+    connection: &mut SqliteConnection,
+    space: &NewSpace,
+) -> Result<CarriedSpace, StoreError> {
     sqlx::query(CARRY)
         .bind(space.space.digest().as_slice())
-        .bind(lease.shard.0)
+        .bind(SHARD.0)
         .bind(space.constitution.as_slice())
-        .bind(read_key)
-        .execute(&mut *transaction)
+        .bind(space.read_key.map(|key| key.to_string()))
+        .execute(&mut *connection)
         .await
         .map_err(failed)?;
     let deleting = sqlx::query("SELECT 1 FROM spaces WHERE id = ?1 AND deleting_since IS NOT NULL")
         .bind(space.space.digest().as_slice())
-        .fetch_optional(&mut *transaction)
+        .fetch_optional(&mut *connection)
         .await
         .map_err(failed)?;
     if deleting.is_some() {
         return Err(StoreError::Deleting);
     }
-    settle(&mut transaction, &[space.space]).await?;
+    settle(connection, &[space.space]).await?;
     let row = sqlx::query(
         "SELECT id, constitution, read_key, revision, bytes, versions, file_bytes, by_operator
          FROM spaces WHERE id = ?1",
     )
     .bind(space.space.digest().as_slice())
-    .fetch_one(&mut *transaction)
+    .fetch_one(&mut *connection)
     .await
     .map_err(failed)?;
-    let carried = carried_space(&row)?;
-    transaction.commit().await.map_err(failed)?;
-    Ok(carried)
+    enqueue(connection, &[space.space], ChangeKind::ReadKey).await?;
+    carried_space(&row)
 }
 
 /// What is stored stays, until others who ask for the space do so no more and say for how long.
@@ -80,14 +89,24 @@ pub(super) async fn stop_carrying(
         return Err(StoreError::Fenced);
     }
     let mut transaction = begin_fenced(writer, lease).await?;
-    let stopped = sqlx::query(STOP_CARRYING)
-        .bind(space.digest().as_slice())
-        .execute(&mut *transaction)
-        .await
-        .map_err(failed)?;
-    settle(&mut transaction, &[*space]).await?;
+    let is_removed = remove(&mut transaction, space).await?;
     transaction.commit().await.map_err(failed)?;
-    Ok(stopped.rows_affected() == 1)
+    Ok(is_removed)
+}
+
+/// Removes the operator's reference to a space. Returns whether there was one.
+pub(super) async fn remove(
+    connection: &mut SqliteConnection,
+    space: &ContentId,
+) -> Result<bool, StoreError> {
+    let query = sqlx::query(STOP_CARRYING).bind(space.digest().as_slice());
+    let removed = query.execute(&mut *connection).await.map_err(failed)?;
+    if removed.rows_affected() == 0 {
+        return Ok(false);
+    }
+    settle(connection, &[*space]).await?;
+    enqueue(connection, &[*space], ChangeKind::Hosting).await?;
+    Ok(true)
 }
 
 /// Spaces of a shard, by a statement that takes its number and how many are wanted.

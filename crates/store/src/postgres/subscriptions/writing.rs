@@ -7,6 +7,7 @@ use sqlx::query::Query;
 use sqlx::{PgConnection, Postgres};
 
 use super::super::attaching::{asked_by, attach, detach};
+use super::super::control::tag_detached;
 use super::super::error::failed;
 use super::super::holding::{lock, lock_all_reasons, lock_carry_spaces, lock_reasons};
 use super::super::pool::Pool;
@@ -92,6 +93,7 @@ pub(super) async fn write(
     if let Some(carry) = detached.filter(|_| !asked.is_empty()) {
         let delete_at = change.delete_at;
         detach(&mut transaction, shards, &carry, &asked, delete_at, &locked).await?;
+        tag_detached(&mut transaction, &asked, &change.subscription.id).await?;
     }
     transaction.commit().await?;
     Ok(Written::Now)

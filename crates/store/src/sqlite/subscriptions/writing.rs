@@ -83,7 +83,7 @@ pub(super) async fn forget(
         .await
         .map_err(failed)?;
     if let Some(carry) = carry {
-        detach(&mut transaction, &space_id(&carry)?, delete_at).await?;
+        detach(&mut transaction, id, &space_id(&carry)?, delete_at).await?;
     }
     transaction.commit().await.map_err(failed)?;
     Ok(true)
@@ -176,7 +176,15 @@ async fn change_asked(
         attach(connection, change.subscription, change.asked, is_lost).await?;
     }
     match before {
-        Some(before) if !is_same => detach(connection, &before, change.delete_at).await,
+        Some(before) if !is_same => {
+            detach(
+                connection,
+                &change.subscription.id,
+                &before,
+                change.delete_at,
+            )
+            .await
+        }
         _ => Ok(()),
     }
 }

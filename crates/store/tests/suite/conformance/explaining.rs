@@ -1,15 +1,12 @@
 //! Finding out after a restore who asks for what, and what is asked for by none.
 
-use engine::rows::VersionRow;
 use hosting::subscription::Subscription;
 use store::{AskedSpace, LostSpace, NewSpace, SubscriptionChange, Suspended, Written};
 
-use super::hosting::{
-    account_of, ask, asked, attached, detach, held, noted, pass, read, with_carry_space,
-};
-use super::model::{commit, keeping, version};
+use super::hosting::{account_of, asked, attached, held, noted, pass, read, with_carry_space};
+use super::model::{commit, keeping};
 use super::subscriptions::id;
-use super::{Database, carry, lease_for, new_space, space};
+use super::{Database, lease_for, new_space, space};
 
 /// A space that the bucket lists as held for subscriptions.
 fn lost(number: u32) -> LostSpace {
@@ -141,54 +138,4 @@ pub(crate) async fn a_carry_space_known_from_a_document_alone_is_read_back(store
     let renewed = [documented(3, 3)];
     assert_eq!(store.restore_subscriptions(&renewed).await.unwrap(), 1);
     assert!(store.forget_subscription(&id(3), 7, 9).await.unwrap());
-}
-
-pub(crate) async fn a_shard_has_changed_until_its_rows_are_listed_and_its_passes_read(
-    store: &dyn Database,
-) {
-    let (_, lease) = carry(store, 1).await;
-    let shards = [lease.shard, store::Shard(lease.shard.0 + 1)];
-    let has_changed = async || {
-        let changed = store.shards_changed(&shards).await.unwrap();
-        assert!(changed.is_empty() || changed == [lease.shard]);
-        !changed.is_empty()
-    };
-    let list = async || {
-        for it in store.spaces_to_list(lease.shard, 9).await.unwrap() {
-            let listed = store.mark_listed(&lease, &it.row.space, it.row.revision);
-            listed.await.unwrap();
-        }
-    };
-    assert!(has_changed().await);
-    list().await;
-    assert!(!has_changed().await);
-    attached(store, 1, 2).await;
-    assert!(has_changed().await);
-    list().await;
-    assert!(!has_changed().await);
-    let superseded = VersionRow {
-        seq: 1,
-        ..version(2)
-    };
-    commit(store, &lease, space(2), keeping(vec![superseded])).await;
-    assert!(!has_changed().await);
-    commit(store, &lease, space(2), keeping(vec![pass(7, 1)])).await;
-    assert!(has_changed().await);
-    read(store, &lease, &noted(2, 7, 1), Some(asked(7))).await;
-    list().await;
-    assert!(!has_changed().await);
-    assert_eq!(store.shards_changed(&[]).await.unwrap(), []);
-    ask(
-        store,
-        &lease,
-        2,
-        &AskedSpace {
-            waits: true,
-            ..asked(8)
-        },
-    )
-    .await;
-    assert!(!has_changed().await, "nothing is held for it");
-    detach(store, 1, 9).await;
-    assert!(has_changed().await);
 }

@@ -168,9 +168,13 @@ pub(crate) async fn what_is_taken_in_follows_from_who_asks(store: &dyn Database)
     let bytes = rows.iter().find(|row| row.space == space(1)).unwrap().bytes;
     let terms = async |number| {
         let terms = store.open(&space(number)).await.unwrap().unwrap().terms;
-        let held = store.held_as(&[space(9), space(number)]).await.unwrap();
+        let held = store
+            .control()
+            .pending_changes(lease.holder, Some(space(number)), 1)
+            .await
+            .unwrap();
         let read_key = store.door(&space(number)).await.unwrap().unwrap().read_key;
-        assert_eq!(held, [None, Some(HeldAs { read_key, terms })]);
+        assert_eq!(held[0].state, Some(HeldAs { read_key, terms }));
         terms
     };
     let system = Terms {

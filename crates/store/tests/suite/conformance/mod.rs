@@ -5,6 +5,7 @@ pub(crate) mod batches;
 pub(crate) mod behind;
 pub(crate) mod cluster;
 pub(crate) mod compacting;
+pub(crate) mod control;
 pub(crate) mod deleting;
 pub(crate) mod explaining;
 pub(crate) mod files;
@@ -84,6 +85,9 @@ macro_rules! conformance_tests {
             compacting::a_dropped_body_makes_a_space_worth_compacting_until_it_is,
             compacting::another_term_that_writes_has_what_was_left_looked_through,
             compacting::two_segments_of_one_counter_are_both_replaced,
+            control::changes_stay_in_their_scope_until_completed,
+            control::operator_changes_need_no_lease,
+            control::a_flush_does_not_answer_a_later_request,
             deleting::a_space_held_no_more_is_deleted_and_others_are_not,
             files::a_file_is_kept_for_as_long_as_a_version_names_it,
             files::files_are_withheld_until_they_are_released,
@@ -101,7 +105,6 @@ macro_rules! conformance_tests {
             explaining::what_was_held_is_held_on_until_all_reasons_are_known,
             explaining::nothing_is_given_up_while_somebody_suspended_may_have_asked_for_it,
             explaining::a_carry_space_known_from_a_document_alone_is_read_back,
-            explaining::a_shard_has_changed_until_its_rows_are_listed_and_its_passes_read,
             holding::what_several_ask_for_is_kept_for_as_long_as_any_of_them_says,
             holding::a_carry_space_is_held_until_the_last_subscription_gives_it_up,
             holding::a_carry_space_that_is_not_given_is_not_attached,

@@ -103,9 +103,9 @@ pub(crate) async fn files_wait_while_nobody_who_asks_for_a_space_has_room(store:
         written.await.unwrap();
     };
     let takes = async |number| {
-        let held = store.held_as(&[space(number)]).await.unwrap();
+        let held = store.open(&space(number)).await.unwrap();
         let why = store.why_held(&space(number)).await.unwrap().unwrap();
-        let takes = held[0].unwrap().terms.takes;
+        let takes = held.unwrap().terms.takes;
         assert_eq!(why.do_files_wait, takes == Takes::AllButFiles);
         assert!(!why.is_frozen);
         takes

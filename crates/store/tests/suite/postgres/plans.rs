@@ -343,7 +343,20 @@ async fn take_every_step_of_hosting(store: &dyn Database, from: u32, count: u32)
     store.has_unexplained().await.unwrap();
     store.knows_all_reasons().await.unwrap();
     store.give_up_unexplained(0, 3).await.unwrap();
-    store.shards_changed(&[lease.shard]).await.unwrap();
+    let control = store.control();
+    for scope in [
+        store::Scope::Subscription(id(from)),
+        store::Scope::Space(space(u32::MAX)),
+    ] {
+        control.has_pending(scope).await.unwrap();
+    }
+    for space in [None, Some(carry_space)] {
+        let changes = control
+            .pending_changes(lease.holder, space, 3)
+            .await
+            .unwrap();
+        control.complete_changes(&[changes[0].id]).await.unwrap();
+    }
     ask_no_more(store, &lease, from, from + 1, 0).await;
     let there = store.subscription(&id(from)).await.unwrap().unwrap();
     let forgotten = store.forget_subscription(&there.id, there.revision, 0);
@@ -411,12 +424,13 @@ async fn every_table_of_entries_is_searched_by_an_index() {
     let searched = sqlx::query(
         "SELECT relname::text, seq_scan, idx_scan FROM pg_stat_user_tables
          WHERE relname NOT IN ('deployment', 'watermark', '_sqlx_migrations',
-             'schema_compatibility', 'workers')",
+             'schema_compatibility', 'workers',
+             'bucket_pause', 'flush_requests')",
     )
     .fetch_all(&mut meddler.0)
     .await
     .unwrap();
-    assert_eq!(searched.len(), 31);
+    assert_eq!(searched.len(), 32);
     for row in searched {
         let table: String = row.get(0);
         let (gone_through, by_index): (i64, i64) = (row.get(1), row.get(2));
@@ -442,6 +456,7 @@ fn indexes_of(table: &str) -> i64 {
         // One checks a new column.
         "carry_spaces" => 4 + 1,
         "passes" => 3,
+        "outbox" => 4,
         "accepted_requests" | "audited_calls" | "changed_passes" | "suspended" => 2,
         "collections" | "accounts" | "notes" | "store_writers" | "replaced_segments" => 2,
         _ => 1,

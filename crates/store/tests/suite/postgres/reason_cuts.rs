@@ -249,3 +249,35 @@ async fn the_time_of_reaching_the_quota_survives_a_cut_at_any_statement() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn an_interrupted_operator_change_commits_with_its_outbox_row_or_not_at_all() {
+    let mut cuts = Cuts::start().await;
+    for (operation, changed, hosted) in [
+        ("add", 2, vec![1, 2]),
+        ("import", 1, vec![1]),
+        ("delete", 1, vec![]),
+    ] {
+        cuts.everywhere(
+            async |store| {
+                carry(store, 1).await;
+                crate::conformance::control::expect_changes(store, &[1]).await;
+            },
+            async |store, ()| match operation {
+                "add" => store.control().add_space(&new_space(2)).await.map(drop),
+                "import" => store
+                    .control()
+                    .import_space(&new_space(1), 1)
+                    .await
+                    .map(drop),
+                _ => store.control().delete_space(&space(1)).await.map(drop),
+            },
+            async |store, ()| {
+                assert_eq!(held(store).await, hosted);
+                let scope = store::Scope::Space(space(changed));
+                assert!(store.control().has_pending(scope).await.unwrap());
+            },
+        )
+        .await;
+    }
+}

@@ -1,0 +1,108 @@
+//! The outbox, flush requests and operator changes without a lease.
+
+use hosting::room::Fullness;
+use minca_record::content_id::ContentId;
+use store::{ChangeKind, Scope, Suspended};
+
+use super::hosting::{LATER, account_of, ask, ask_no_more, asked, attached, detach};
+use super::subscriptions::id;
+use super::{Database, carry, holder, lease_for, new_space, space};
+
+/// Empties the outbox, and checks that it named exactly these spaces.
+pub(crate) async fn expect_changes(store: &dyn Database, expected: &[u32]) {
+    let changes = store
+        .control()
+        .pending_changes(holder(1), None, 99)
+        .await
+        .unwrap();
+    let ids: Vec<_> = changes.iter().map(|it| it.id).collect();
+    store.control().complete_changes(&ids).await.unwrap();
+    let spaces: std::collections::BTreeSet<ContentId> = changes.iter().map(|it| it.space).collect();
+    assert_eq!(spaces, expected.iter().copied().map(space).collect());
+}
+
+pub(crate) async fn changes_stay_in_their_scope_until_completed(store: &dyn Database) {
+    let control = store.control();
+    let is_pending = async |scope| control.has_pending(scope).await.unwrap();
+    let (account, subscription) = (account_of(&space(1)), Scope::Subscription(id(1)));
+    let lease = attached(store, 1, 1).await;
+    assert!(is_pending(subscription).await);
+    for number in [6, 7, 8] {
+        lease_for(store, space(number)).await;
+        ask(store, &lease, 1, &asked(number)).await;
+    }
+    assert_eq!(
+        control.pending_changes(holder(2), None, 9).await.unwrap(),
+        []
+    );
+    expect_changes(store, &[1, 6, 7, 8]).await;
+    ask(store, &lease, 1, &asked(7)).await;
+    ask_no_more(store, &lease, 1, 8, LATER).await;
+    assert!(is_pending(Scope::Space(space(8))).await && !is_pending(subscription).await);
+    expect_changes(store, &[8]).await;
+    store
+        .write_room(&space(1), &[], &[], Fullness::Full)
+        .await
+        .unwrap();
+    assert!(is_pending(subscription).await);
+    expect_changes(store, &[6, 7]).await;
+
+    store
+        .suspend(&Suspended::Account(account), true)
+        .await
+        .unwrap();
+    assert!(is_pending(Scope::Account(account)).await);
+    // The detach does not change spaces 6 and 7 again, but must still wait for them.
+    detach(store, 1, LATER).await;
+    let changes = control
+        .pending_changes(holder(1), Some(space(1)), 9)
+        .await
+        .unwrap();
+    let ids: Vec<_> = changes.iter().map(|it| it.id).collect();
+    control.complete_changes(&ids).await.unwrap();
+    assert!(is_pending(subscription).await && !is_pending(Scope::Subscription(id(2))).await);
+    expect_changes(store, &[6, 7]).await;
+    assert!(!is_pending(subscription).await);
+}
+
+pub(crate) async fn operator_changes_need_no_lease(store: &dyn Database) {
+    let control = store.control();
+    assert!(!control.delete_space(&space(1)).await.unwrap());
+    assert!(control.import_space(&new_space(1), 5).await.unwrap());
+    assert!(!control.import_space(&new_space(1), 5).await.unwrap());
+    assert!(!control.has_pending(Scope::Space(space(1))).await.unwrap());
+    let lease = lease_for(store, space(1)).await;
+    assert_eq!(
+        store.spaces_to_restore(lease.shard, 9).await.unwrap(),
+        [space(1)]
+    );
+    expect_changes(store, &[1]).await;
+    assert!(control.delete_space(&space(1)).await.unwrap());
+    let changes = control.pending_changes(holder(1), None, 9).await.unwrap();
+    assert!(
+        changes
+            .iter()
+            .any(|it| it.kind == ChangeKind::Reset && it.state.is_none())
+    );
+    assert!(matches!(
+        control.add_space(&new_space(1)).await,
+        Err(store::StoreError::Deleting)
+    ));
+}
+
+pub(crate) async fn a_flush_does_not_answer_a_later_request(store: &dyn Database) {
+    let control = store.control();
+    assert_eq!(control.request_flush().await.unwrap(), []);
+    carry(store, 1).await;
+    let first = control.request_flush().await.unwrap()[0];
+    let second = control.request_flush().await.unwrap()[0];
+    for (request, is_flushed, expected) in [
+        (first, true, (1, 1)),
+        (second, false, (2, 1)),
+        (first, true, (2, 1)),
+    ] {
+        control.finish_flush(&request, is_flushed).await.unwrap();
+        let status = control.flush_status().await.unwrap()[0];
+        assert_eq!((status.attempted, status.succeeded), expected);
+    }
+}
