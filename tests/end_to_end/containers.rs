@@ -31,8 +31,9 @@ fn log(folder: &Path) -> String {
 }
 
 /// `holdfast load`, which succeeds only if every version is stored.
-fn load(host: &Served, data: &Path, flags: &str) -> Command {
-    let mut command = holdfast(data, &format!("load --seconds 1 --grace 120 {flags}"));
+fn load(host: &Served, flags: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    command.args(format!("load --seconds 1 --grace 120 {flags}").split(' '));
     command.arg(format!(
         "--url=ws://{}/peer#{}",
         host.listening,
@@ -77,10 +78,7 @@ fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key() {
     );
     output_of(&mut pod(root, 54321, "try --records 2"), true);
     let host = Process::spawn(pod(root, 54321, "serve"), root, &[]).serves();
-    output_of(
-        &mut load(&host, &root.join("data"), "--bulk-rate 1000"),
-        true,
-    );
+    output_of(&mut load(&host, "--bulk-rate 1000"), true);
     host.kill();
 
     let text = output_of(&mut pod(root, 54322, "serve"), false);
@@ -284,7 +282,6 @@ async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits() {
     output_of(
         &mut load(
             &host,
-            data,
             "--bulk-rate 800 --batch 10 --bytes 50000 --connections 4",
         ),
         true,

@@ -11,8 +11,8 @@ mod support;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use holdfast::load::pacing::Pace;
-use holdfast::load::signing::{Kind, PartPlan};
+use holdfast::load::schedule::Schedule;
+use holdfast::load::signing::{Kind, ScriptPlan};
 use member::clock::UnixTime;
 use member::identity::Account;
 use member::randomness::SystemRandomness;
@@ -28,9 +28,9 @@ use tokio::time::Instant;
 const PEERS: usize = 1_000;
 const BAR: Duration = Duration::from_millis(100);
 /// Slow enough that a push is everywhere before the next.
-const PUSHES: Pace = Pace {
+const PUSHES: Schedule = Schedule {
     rate: 5,
-    each: 1,
+    batch_size: 1,
     seconds: 20,
 };
 /// After so long without a word, nothing more comes.
@@ -45,30 +45,30 @@ async fn main() {
     let space = devices::hold_a_space(folder.path(), &founder);
     let id = space.id().to_string();
     let (host, address) = devices::serve_many(folder.path());
-    let plan = PartPlan {
+    let plan = ScriptPlan {
         space,
         kind: Kind::Live,
         device: founder.new_device(&mut SystemRandomness).unwrap(),
-        pace: PUSHES,
+        schedule: PUSHES,
         socket: (0, 1),
         text_bytes: 800,
-        most_bytes: u64::MAX,
+        max_bytes: u64::MAX,
     };
-    let part = plan.sign(UnixTime::now(), &mut SystemRandomness).unwrap();
-    let mut pusher = devices::admit(address, &part.device, &id).await;
+    let script = plan.sign(UnixTime::now(), &mut SystemRandomness).unwrap();
+    let mut pusher = devices::admit(address, &script.device, &id).await;
 
     let mut listening = JoinSet::new();
     for _ in 0..peers {
         let device = founder.new_device(&mut SystemRandomness).unwrap();
         let socket = devices::admit(address, &device, &id).await;
-        listening.spawn(listen(socket, part.messages.len()));
+        listening.spawn(listen(socket, script.messages.len()));
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
 
     let before = processor_time(&host.process);
     let start = Instant::now();
     let mut sent = HashMap::new();
-    for signed in &part.messages {
+    for signed in &script.messages {
         tokio::time::sleep_until(start + signed.due).await;
         sent.insert(signed.ids[0], start + signed.due);
         pusher.send_binary(&signed.message).await.unwrap();
@@ -89,7 +89,7 @@ async fn main() {
     first.sort_unstable();
     let each = (processor_time(&host.process) - before) / took.len() as u32;
 
-    assert_eq!(took.len(), peers * part.messages.len(), "some never came");
+    assert_eq!(took.len(), peers * script.messages.len(), "some never came");
     took.sort_unstable();
     let at = |share: f64| took[((took.len() - 1) as f64 * share) as usize];
     let verdict = if at(0.99) <= BAR { "met" } else { "MISSED" };

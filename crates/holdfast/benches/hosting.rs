@@ -29,7 +29,7 @@ use store::{
     AskedSpace, ChangedPass, Holder, Lease, NewSpace, Reasons, Shard, SqliteStore, Store,
     Subscriptions, TakeLease,
 };
-use support::{Served, devices, holdfast, serve, verdict};
+use support::{Served, devices, load_command, serve, verdict};
 
 const SWEPT: u64 = 1_000_000;
 const ACCOUNTS: u64 = 10_000;
@@ -241,10 +241,10 @@ async fn status() {
     let folder = tempfile::tempdir().unwrap();
     let host = serve_accounts(folder.path());
     let (client, did) = client(&host);
-    let highest = load_at(&host.url, folder.path(), 20_000, 5).await;
+    let highest = load_at(&host.url, 20_000, 5).await;
     let loading = tokio::spawn({
-        let (url, folder) = (host.url.clone(), folder.path().to_owned());
-        async move { load_at(&url, &folder, (highest * 0.5) as u32, SECONDS).await }
+        let url = host.url.clone();
+        async move { load_at(&url, (highest * 0.5) as u32, SECONDS).await }
     });
     let began = Instant::now();
     let mut asking = tokio::task::JoinSet::new();
@@ -275,8 +275,8 @@ async fn status() {
 }
 
 /// Has `holdfast load` push, and says how many versions a second were stored.
-async fn load_at(url: &str, folder: &Path, rate: u32, seconds: u32) -> f64 {
-    let mut command = holdfast(folder, &["load", "--json", "--url", url]);
+async fn load_at(url: &str, rate: u32, seconds: u32) -> f64 {
+    let mut command = load_command(url);
     command
         .args(["--grace", "60", "--connections", "1", "--rate", "0"])
         .args(["--bulk-rate", &rate.to_string()])

@@ -8,12 +8,11 @@
 
 mod support;
 
-use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
 use store::postgres::{PostgresOptions, migrate};
-use support::{Served, holdfast, serve};
+use support::{Served, load_command, serve};
 use testkit::postgres_server::Server;
 
 /// More than any host of this kind takes in.
@@ -40,11 +39,11 @@ async fn main() {
 
     // For as long as what follows: for some seconds a host takes more, with segments, pages and
     // the log of writes still to be written.
-    let highest = load(&host, folder.path(), 0, TOO_MANY, seconds);
+    let highest = load(&host, 0, TOO_MANY, seconds);
     let highest = highest["bulk"]["stored_per_second"].as_f64().unwrap();
     let bulk = (highest * 0.7) as u32;
     println!("highest rate: {highest:.0} versions a second, in batches of 200; now {bulk}");
-    let total = load(&host, folder.path(), LIVE, bulk, seconds);
+    let total = load(&host, LIVE, bulk, seconds);
     let figures = |name: &str| total["live"][name].as_f64().unwrap();
     println!(
         "{LIVE} live pushes a second beside it for {seconds} s, {} unanswered; bulk waited {} ms (p50):",
@@ -61,8 +60,8 @@ async fn main() {
 }
 
 /// What a run comes to.
-fn load(host: &Served, folder: &Path, live: u32, bulk: u32, seconds: u32) -> Value {
-    let output = holdfast(folder, &["load", "--json", "--url", &host.url])
+fn load(host: &Served, live: u32, bulk: u32, seconds: u32) -> Value {
+    let output = load_command(&host.url)
         .args(["--grace", "120"])
         .args(["--connections", "1"])
         .args(["--rate", &live.to_string()])

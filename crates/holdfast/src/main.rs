@@ -63,7 +63,7 @@ enum Command {
     Replay(replay::ReplayArgs),
     /// See it work: two devices meet through a host
     Try(try_out::TryArgs),
-    /// Push versions to a running host at a steady rate, and see how it keeps up
+    /// Write to a host at a steady rate, measure latency, and read everything back
     Load(load::LoadArgs),
 }
 
@@ -507,14 +507,20 @@ async fn carry_command(command: CarryCommand, matches: &ArgMatches) -> Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
-/// Loads a host until the run is over, or until Ctrl-C.
+/// Runs `holdfast load`. The first Ctrl-C ends the write phase; the second aborts.
 async fn load_command(args: load::LoadArgs) -> Result<ExitCode> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let interrupted = async move {
-        interrupt.recv().await;
+    let mut signals = signal(SignalKind::interrupt())?;
+    let interrupt = tokio::sync::Notify::new();
+    let abort = async {
+        signals.recv().await;
+        interrupt.notify_one();
+        signals.recv().await;
     };
     let (mut out, mut notes) = (std::io::stdout(), std::io::stderr());
-    let is_good = load::run(args, interrupted, &mut out, &mut notes).await?;
+    let is_good = tokio::select! {
+        result = load::run(args, interrupt.notified(), &mut out, &mut notes) => result?,
+        () = abort => false,
+    };
     Ok(match is_good {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,

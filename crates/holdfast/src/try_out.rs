@@ -175,7 +175,15 @@ async fn subscribe(
 ) -> Result<Trial> {
     let client = HostClient::new(&format!("http://{listening}"));
     let described = client.describe().await?;
-    Trial::begin(client, &described, url, account, space, STEP).await
+    Trial::begin(
+        client,
+        &described,
+        url,
+        account,
+        std::slice::from_ref(space),
+        STEP,
+    )
+    .await
 }
 
 /// A space's segments in the bucket, by their keys below the space's.

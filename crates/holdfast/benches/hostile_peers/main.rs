@@ -21,31 +21,32 @@ use std::time::Duration;
 
 use attack::{ATTACKS, Attack};
 use attacker::Told;
-use holdfast::load::pacing::Pace;
-use holdfast::load::running::{Ready, Times, run};
-use holdfast::load::signing::{Kind, PartPlan};
+use holdfast::load::dialer::Dialer;
+use holdfast::load::runner::run;
+use holdfast::load::schedule::Schedule;
+use holdfast::load::signing::{Kind, ScriptPlan};
+use holdfast::load::writer::Writer;
 use member::access;
-use member::client::{Caller, Connection, Options, pushing};
+use member::client::{Connection, Options};
 use member::clock::UnixTime;
 use member::identity::Account;
-use member::randomness::{SystemRandomness, random_bytes};
+use member::randomness::SystemRandomness;
 use member::space::Space;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::url::NodeUrl;
-use minca_sync::handshake::Nonce;
 use support::{devices, serve};
 
 /// What the attacked space holds.
-const HELD: Pace = Pace {
+const HELD: Schedule = Schedule {
     rate: 20_000,
-    each: 200,
+    batch_size: 200,
     seconds: 1,
 };
 /// What others push in either space.
-const PUSHES: Pace = Pace {
+const PUSHES: Schedule = Schedule {
     rate: 100,
-    each: 1,
+    batch_size: 1,
     seconds: 5,
 };
 const GRACE: Duration = Duration::from_secs(60);
@@ -172,7 +173,7 @@ async fn fill(
         .unwrap();
     connection.close(&mut founder).await;
     let ready = ready(&url, account, space, Kind::Bulk, HELD).await;
-    let messages = ready.iter().flat_map(|ready| &ready.part.messages);
+    let messages = ready.iter().flat_map(|ready| &ready.script().messages);
     let ids = messages.flat_map(|signed| signed.ids.clone()).collect();
     push(ready, HELD).await;
     ids
@@ -184,52 +185,44 @@ async fn ready(
     account: &Account,
     space: &Space,
     kind: Kind,
-    pace: Pace,
-) -> Vec<Ready> {
+    schedule: Schedule,
+) -> Vec<Writer> {
     let mut all = Vec::new();
     for socket in 0..2 {
-        let plan = PartPlan {
+        let plan = ScriptPlan {
             space: space.clone(),
             kind,
             device: account.new_device(&mut SystemRandomness).unwrap(),
-            pace,
+            schedule,
             socket: (socket, 2),
             text_bytes: 200,
-            most_bytes: u64::MAX,
+            max_bytes: u64::MAX,
         };
-        let mut part = plan.sign(UnixTime::now(), &mut SystemRandomness).unwrap();
-        let now = UnixTime::now();
-        let note = part.device.note(now, &mut SystemRandomness).unwrap();
-        let caller = Caller {
-            space: &space.id().to_string(),
-            session: part.device.key(),
-            read_keys: Vec::new(),
-            nonce: Nonce(random_bytes(&mut SystemRandomness).unwrap()),
-            extra_roots: Vec::new(),
-        };
-        let (pusher, answers) = pushing::open(url, &caller, note.as_ref()).await.unwrap();
-        all.push(Ready {
-            pusher,
-            answers,
-            part,
-        });
+        let script = plan.sign(UnixTime::now(), &mut SystemRandomness).unwrap();
+        let dialer = Dialer::new(
+            [url.clone()].into(),
+            0,
+            space.clone(),
+            script.device.clone(),
+        );
+        all.push(Writer::connect(dialer, script).await.unwrap());
     }
     all
 }
 
 /// How long all of it but a hundredth waited at most for its `stored`, in milliseconds.
-async fn push(ready: Vec<Ready>, pace: Pace) -> f64 {
-    let times = Times {
-        seconds: Duration::from_secs(pace.seconds.into()),
-        grace: GRACE,
-    };
-    let planned = (pace.versions(), pace.versions());
-    let total = run(ready, planned, times, std::future::pending(), |_| Ok(()));
-    let total = total.await.unwrap();
-    assert_eq!(total.lost, Vec::<String>::new());
+async fn push(ready: Vec<Writer>, schedule: Schedule) -> f64 {
+    let duration = Duration::from_secs(schedule.seconds.into());
+    let running = run(ready, duration, GRACE, std::future::pending(), |_| Ok(()));
+    let (total, _) = running.await.unwrap();
+    assert!(total.connections.errors.is_empty(), "{total}");
     let figures = [total.live, total.bulk].into_iter().flatten();
     let stored: Vec<_> = figures.filter(|figures| figures.stored > 0).collect();
-    assert_eq!(stored[0].stored, pace.versions(), "some were not stored");
+    assert_eq!(
+        stored[0].stored,
+        schedule.versions(),
+        "some were not stored"
+    );
     stored[0].p99_ms.unwrap()
 }
 

@@ -43,6 +43,13 @@ pub(crate) fn holdfast(folder: &Path, command: &[&str]) -> Command {
     program
 }
 
+/// `holdfast load` against a host, with JSON output.
+pub(crate) fn load_command(url: &str) -> Command {
+    let mut program = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    program.args(["load", "--json", "--url", url]);
+    program
+}
+
 /// Starts a host with these flags besides, and waits until it serves.
 pub(crate) fn serve(folder: &Path, flags: &[&str]) -> Served {
     let mut process = holdfast(

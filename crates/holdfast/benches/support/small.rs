@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use holdfast::admin::{CarriedView, CarryRequest};
 use holdfast::admin_client::AdminClient;
-use holdfast::load::pacing::Pace;
-use holdfast::load::signing::{Kind, Part, PartPlan};
+use holdfast::load::schedule::Schedule;
+use holdfast::load::signing::{Kind, Script, ScriptPlan};
 use hyper::Method;
 use member::clock::UnixTime;
 use member::identity::Account;
@@ -33,7 +33,7 @@ const AT_ONCE: usize = 32;
 /// A space with its one device, and what that wrote.
 pub(crate) struct Small {
     space: Space,
-    part: Part,
+    script: Script,
 }
 
 /// Has the host of this folder hold so many, and stops it.
@@ -67,23 +67,23 @@ async fn fill(folder: &Path, address: SocketAddr) -> Small {
         .call::<CarriedView>(Method::POST, "/admin/carried", body)
         .await
         .unwrap();
-    let plan = PartPlan {
+    let plan = ScriptPlan {
         space: space.clone(),
         kind: Kind::Bulk,
         device: founder.new_device(&mut SystemRandomness).unwrap(),
-        pace: Pace {
+        schedule: Schedule {
             rate: RECORDS,
-            each: RECORDS,
+            batch_size: RECORDS,
             seconds: 1,
         },
         socket: (0, 1),
         text_bytes: 100,
-        most_bytes: u64::MAX,
+        max_bytes: u64::MAX,
     };
-    let part = plan.sign(UnixTime::now(), &mut SystemRandomness).unwrap();
-    let small = Small { space, part };
+    let script = plan.sign(UnixTime::now(), &mut SystemRandomness).unwrap();
+    let small = Small { space, script };
     let mut socket = enter(address, &small).await;
-    let records = &small.part.messages[0].message;
+    let records = &small.script.messages[0].message;
     socket.send_binary(records).await.unwrap();
     hear(&mut socket, "stored").await;
     small
@@ -91,7 +91,7 @@ async fn fill(folder: &Path, address: SocketAddr) -> Small {
 
 /// The device's socket, admitted, its account shown.
 pub(crate) async fn enter(address: SocketAddr, small: &Small) -> RawSocket {
-    let mut device = small.part.device.clone();
+    let mut device = small.script.device.clone();
     let nonce = Nonce(random_bytes(&mut SystemRandomness).unwrap());
     let space = small.space.id().to_string();
     let mut socket = RawSocket::open(address, &Upgrade::for_space(&space), WAIT)
@@ -111,11 +111,11 @@ pub(crate) async fn enter(address: SocketAddr, small: &Small) -> RawSocket {
 /// Says that the device has what the host has, and hears the host's hello.
 pub(crate) async fn say_hello(socket: &mut RawSocket, small: &Small) {
     let mut sum = Sum::default();
-    for id in &small.part.messages[0].ids {
+    for id in &small.script.messages[0].ids {
         sum.add(id.digest());
     }
     let sums = [("app.load", sum.fingerprint())];
-    let hello = write_sync(&small.part.device.did(), |out| {
+    let hello = write_sync(&small.script.device.did(), |out| {
         write_hello(out, &Holds::All, sums, false)
     });
     socket.send_binary(&hello).await.unwrap();

@@ -1,257 +1,257 @@
-//! The command `holdfast load`.
+//! The `holdfast load` command: subscribe, sign, connect, write, read back, detach.
 
-use std::io::Write;
-use std::path::PathBuf;
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, value_parser};
-use hyper::Method;
-use member::client::pushing;
-use member::client::{Caller, DialError};
+use futures::{StreamExt, TryStreamExt, stream};
+use hosting::device::origin;
 use member::clock::UnixTime;
 use member::commands::node_url;
+use member::hosts::call::{CallError, HostClient};
+use member::hosts::trying::Trial;
 use member::identity::Account;
-use member::randomness::{SystemRandomness, random_bytes};
+use member::randomness::SystemRandomness;
 use member::space::Space;
+use minca_record::base64url;
 use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
-use minca_sync::close::Close;
-use minca_sync::handshake::Nonce;
 
-use super::pacing::Pace;
-use super::running::{Ready, Times, run as run_all};
-use super::signing::{Kind, Part, PartPlan};
-use super::told::{Line, as_json, as_text};
-use crate::admin::{CarriedView, CarryRequest};
-use crate::admin_client::AdminClient;
+use super::dialer::{CONCURRENCY, Dialer};
+use super::read_back::read_back;
+use super::report::Line;
+use super::runner;
+use super::schedule::Schedule;
+use super::signing::{Kind, Script, ScriptPlan};
+use super::writer::Writer;
+use crate::private_file;
 
-/// Bytes that all messages signed beforehand may take up.
-const MOST_SIGNED_BYTES: u64 = 4 << 30;
+/// Memory budget for pre-signed messages, in bytes.
+const MAX_SIGNED_BYTES: u64 = 4 << 30;
 
-/// How often a host is asked whether it holds the space by now.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+/// Time the host gets to store the passes, and again to apply them.
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What `load` takes.
+/// Arguments of `holdfast load`.
 #[derive(Args, Debug)]
 pub struct LoadArgs {
-    /// The host: its node URL, with its DID behind a `#`, as `holdfast serve` prints it
-    #[arg(long, value_name = "NODE")]
-    url: String,
-    /// The running host's data folder, by whose token it is told to hold the space. Without it
-    /// the space is printed for its operator, and waited for
-    #[arg(long, value_name = "FOLDER")]
-    data: Option<PathBuf>,
-    /// Make a private space, whose bodies are sealed
+    /// The host's URL, as `holdfast serve` prints it. Repeat it to spread devices over front-ends
+    #[arg(long = "url", value_name = "URL", required = true)]
+    urls: Vec<String>,
+    /// File with the seed of the account to subscribe with, created if missing. Needed if the
+    /// host serves only listed or paying accounts [default: a new account for each run]
+    #[arg(long, value_name = "FILE")]
+    account: Option<PathBuf>,
+    /// Spaces to spread the writes over, up to a subscription's limit of 1000
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = value_parser!(u32).range(1..=1000))]
+    spaces: u32,
+    /// Create private spaces, with encrypted bodies
     #[arg(long)]
     private: bool,
-    /// Versions a second pushed one by one, as they are written (`push-update`)
+    /// Versions per second pushed one by one (`push-update`), over all spaces
     #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = value_parser!(u32).range(..=100_000))]
     rate: u32,
-    /// Versions a second pushed in batches (`versions`)
+    /// Versions per second pushed in batches (`versions`), over all spaces
     #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = value_parser!(u32).range(..=100_000))]
     bulk_rate: u32,
-    /// Versions in a batch
+    /// Versions per batch
     #[arg(long, value_name = "COUNT", default_value_t = 200, value_parser = value_parser!(u32).range(1..=200))]
     batch: u32,
-    /// Sockets for each of the two, every one a device of its own. A host reads 200 messages a
-    /// second of one socket in the long run
-    #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = value_parser!(u32).range(1..=500))]
-    connections: u32,
-    /// Seconds to push for
+    /// Devices per space for --rate, and as many for --bulk-rate. By default a host reads 200
+    /// messages per second from each [default: 4 divided by --spaces, rounded up]
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=500))]
+    connections: Option<u32>,
+    /// Seconds to write for
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = value_parser!(u32).range(1..=2700))]
     seconds: u32,
-    /// Seconds to wait for answers after that
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = value_parser!(u32).range(..=600))]
+    /// Seconds to wait for the last acknowledgements, and to retry while reading back
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = value_parser!(u32).range(..=600))]
     grace: u32,
-    /// Bytes of text in a version's body. The version around it has some 1,100 more
+    /// Bytes of text in each version's body. The envelope adds about 1,100
     #[arg(long, value_name = "BYTES", default_value_t = 800, value_parser = value_parser!(u32).range(1..=1_000_000))]
     bytes: u32,
-    /// Print one JSON object a line: for each second, and at the end
+    /// Print one JSON object per line: one each second, then the total
     #[arg(long)]
     json: bool,
 }
 
-impl LoadArgs {
-    fn pace(&self, kind: Kind) -> Pace {
-        let (rate, each) = match kind {
-            Kind::Live => (self.rate, 1),
-            Kind::Bulk => (self.bulk_rate, self.batch),
-        };
-        Pace {
-            rate,
-            each,
-            seconds: self.seconds,
-        }
-    }
-}
-
-/// Loads a host. The figures go to `out`, what else there is to say to `notes`; it ends early
-/// when `interrupted` does. Whether everything was acknowledged comes back.
+/// Runs the command, with results on `out` and progress on `notes`. `interrupt` ends the write phase
+/// early. Returns whether every version was acknowledged and read back.
 ///
 /// # Errors
-/// What stands in the way of a run, in words for the operator.
+/// The run could not start, or the output could not be written.
 pub async fn run(
     args: LoadArgs,
-    interrupted: impl Future<Output = ()>,
+    interrupt: impl Future<Output = ()>,
     out: &mut (dyn Write + Send),
     notes: &mut (dyn Write + Send),
 ) -> Result<bool> {
-    let url = node_url(&args.url)?;
-    ensure!(
-        args.rate > 0 || args.bulk_rate > 0,
-        "expected a rate over 0"
-    );
-    tokio::pin!(interrupted);
-    let prepared = tokio::select! {
-        prepared = prepare(&args, &url, notes) => prepared?,
-        () = &mut interrupted => bail!("interrupted before anything was sent"),
+    tokio::pin!(interrupt);
+    let (subscription, writers) = tokio::select! {
+        prepared = Box::pin(prepare(&args, notes)) => prepared?,
+        () = &mut interrupt => bail!("interrupted before anything was sent"),
     };
-    let planned = [Kind::Live, Kind::Bulk].map(|kind| args.pace(kind).versions());
-    let times = Times {
-        seconds: Duration::from_secs(args.seconds.into()),
-        grace: Duration::from_secs(args.grace.into()),
+    let mut print = |line: Line<'_>| -> Result<()> {
+        match args.json {
+            true => writeln!(out, "{}", serde_json::to_string(&line)?)?,
+            false => write!(out, "{line}")?,
+        }
+        Ok(out.flush()?)
     };
-    let mut tell = |line: &Line| -> Result<()> {
-        let text = match args.json {
-            true => as_json(line)?,
-            false => as_text(line),
-        };
-        out.write_all(text.as_bytes())
-            .and_then(|()| out.flush())
-            .context("nothing can be printed")
-    };
-    let planned = (planned[0], planned[1]);
-    let total = run_all(prepared, planned, times, interrupted, |line| tell(&line)).await?;
-    let is_good = total.is_good();
-    tell(&Line::Total(total))?;
-    Ok(is_good)
+    let [duration, grace] = [args.seconds, args.grace].map(|it| Duration::from_secs(it.into()));
+    let report = |second| print(Line::Second(&second));
+    let (mut total, mut receipts) =
+        runner::run(writers, duration, grace, interrupt, report).await?;
+    writeln!(notes, "Reading back")?;
+    total.read_back = Some(read_back(&mut receipts, grace).await);
+    print(Line::Total(&total))?;
+    if let Err(error) = subscription.end().await {
+        writeln!(
+            notes,
+            "Detaching failed, so the host keeps the spaces: {error}"
+        )?;
+    }
+    Ok(total.is_success())
 }
 
-/// Makes the space, has it held, signs everything and opens the sockets.
-async fn prepare(
+/// Creates the spaces, subscribes, signs every message and connects the devices.
+///
+/// # Errors
+/// The arguments are invalid, or the host is unreachable or refuses. The message gives the remedy.
+pub async fn prepare(
     args: &LoadArgs,
-    url: &NodeUrl,
     notes: &mut (dyn Write + Send),
-) -> Result<Vec<Ready>> {
-    let account = Account::new(&mut SystemRandomness)?;
+) -> Result<(Trial, Vec<Writer>)> {
+    ensure!(
+        args.rate > 0 || args.bulk_rate > 0,
+        "set --rate or --bulk-rate"
+    );
+    let urls: Arc<[NodeUrl]> = args
+        .urls
+        .iter()
+        .map(|url| node_url(url))
+        .collect::<Result<_>>()?;
+    let account = match &args.account {
+        Some(path) => {
+            open_account(path).with_context(|| format!("--account {}", path.display()))?
+        }
+        None => Account::new(&mut SystemRandomness)?,
+    };
     let visibility = match args.private {
         true => Visibility::Private,
         false => Visibility::Public,
     };
-    let founder = account.did().to_string();
-    let now = UnixTime::now();
-    let space = Space::found("Load", visibility, &founder, now, &mut SystemRandomness)?;
-    have_it_held(args, &space, notes).await?;
-    let parts = sign(args, &account, &space).await?;
-    let bytes: u64 = parts.iter().map(|part| part.bytes).sum();
-    let versions: u64 = parts
-        .iter()
-        .flat_map(|part| &part.messages)
-        .map(|signed| signed.ids.len() as u64)
-        .sum();
-    writeln!(
-        notes,
-        "Signed {versions} versions beforehand: {bytes} bytes in memory"
-    )?;
-    let mut ready = Vec::new();
-    for part in parts {
-        ready.push(open(args, url, &space, part).await?);
+    let (founder, now) = (account.did().to_string(), UnixTime::now());
+    let spaces: Vec<Space> = (0..args.spaces)
+        .map(|_| Space::found("Load", visibility, &founder, now, &mut SystemRandomness))
+        .collect::<Result<_, _>>()?;
+    let subscribed = subscribe(urls.first().context("set --url")?, &account, &spaces).await;
+    let subscription = subscribed.map_err(|error| explain(&error, &account))?;
+    writeln!(notes, "Subscribed with {} spaces; signing", spaces.len())?;
+
+    let scripts = sign(args, &account, &spaces).await?;
+    let connecting = scripts
+        .into_iter()
+        .enumerate()
+        .map(|(index, (space, script))| {
+            let dialer = Dialer::new(Arc::clone(&urls), index, space, script.device.clone());
+            Writer::connect(dialer, script)
+        });
+    let connected = stream::iter(connecting)
+        .buffer_unordered(CONCURRENCY)
+        .try_collect()
+        .await;
+    let writers: Vec<Writer> = connected.map_err(|error| {
+        anyhow!(
+            "a device cannot connect: {error}. Use fewer devices, or raise the host's \
+             `limits.sockets-per-address` and `limits.new-per-address-per-second`"
+        )
+    })?;
+    writeln!(notes, "Connected {} devices", writers.len())?;
+    Ok((subscription, writers))
+}
+
+fn open_account(path: &Path) -> Result<Account> {
+    match std::fs::read_to_string(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let account = Account::new(&mut SystemRandomness)?;
+            private_file::write(path, base64url::encode(account.seed()).as_bytes())?;
+            Ok(account)
+        }
+        text => {
+            let seed = base64url::decode_exact(text?.trim());
+            Ok(Account::from_seed(
+                seed.context("expected 16 bytes in base64url")?,
+            ))
+        }
     }
-    Ok(ready)
 }
 
-async fn have_it_held(
+async fn subscribe(url: &NodeUrl, account: &Account, spaces: &[Space]) -> Result<Trial> {
+    let client = HostClient::new(&origin(&url.address().replacen("ws", "http", 1))?);
+    let host = client.describe().await?;
+    Trial::begin(client, &host, url, account, spaces, SUBSCRIBE_TIMEOUT).await
+}
+
+/// Adds a remedy to a failure to subscribe.
+fn explain(error: &anyhow::Error, account: &Account) -> anyhow::Error {
+    let remedy = match error.downcast_ref() {
+        Some(CallError::Refused { status: 402, .. }) => format!(
+            "Keep the account with --account FILE, and mark it as paid: `holdfast admin paid-until {} DATE`",
+            Trial::subscription_key(account).did()
+        ),
+        Some(CallError::Refused { status: 403, .. }) => format!(
+            "Keep the account with --account FILE, and add it to the host's `hosting.accounts`: {}",
+            account.did()
+        ),
+        Some(CallError::Refused { status: 429, .. }) => "Wait, or raise the host's \
+            `hosting.new-subscriptions-per-day` and `hosting.carry-calls-per-hour`"
+            .to_owned(),
+        _ => "Check --url, and that the host is ready and has `hosting.enabled`".to_owned(),
+    };
+    anyhow!("cannot subscribe: {error:#}. {remedy}")
+}
+
+/// Signs each device's script. Devices with nothing to send are omitted.
+async fn sign(
     args: &LoadArgs,
-    space: &Space,
-    notes: &mut (dyn Write + Send),
-) -> Result<()> {
-    let text = String::from_utf8_lossy(&space.as_handed_around().canonical()).into_owned();
-    let Some(data) = &args.data else {
-        writeln!(
-            notes,
-            "Waiting until the host holds this space. Put it into a file for `holdfast carry add`:\n{text}"
-        )?;
-        return Ok(());
-    };
-    let request = CarryRequest {
-        space: text,
-        read_key: None,
-    };
-    let body = serde_json::to_vec(&request)?;
-    AdminClient::new(data)
-        .call::<CarriedView>(Method::POST, "/admin/carried", body)
-        .await
-        .context("the host can't be told to hold the space")?;
-    writeln!(
-        notes,
-        "The host holds the space {id}. It stays held: `holdfast carry remove {id}` lets it go",
-        id = space.id()
-    )?;
-    Ok(())
-}
-
-/// Signs each socket's part on a thread of its own.
-async fn sign(args: &LoadArgs, account: &Account, space: &Space) -> Result<Vec<Part>> {
-    let kinds = [Kind::Live, Kind::Bulk];
-    let used = kinds.map(|kind| args.pace(kind)).into_iter().zip(kinds);
-    let used: Vec<(Pace, Kind)> = used.filter(|(pace, _)| pace.versions() > 0).collect();
-    let sockets = args.connections;
-    let most_bytes = MOST_SIGNED_BYTES / (used.len().max(1) as u64 * u64::from(sockets));
-    let mut signing = Vec::new();
-    for (pace, kind) in used {
-        for socket in 0..sockets {
-            let plan = PartPlan {
-                space: space.clone(),
+    account: &Account,
+    spaces: &[Space],
+) -> Result<Vec<(Space, Script)>> {
+    let per_space = args.connections.unwrap_or(4u32.div_ceil(args.spaces));
+    let sockets = per_space * args.spaces;
+    let kinds = u64::from(args.rate > 0) + u64::from(args.bulk_rate > 0);
+    let mut plans = Vec::new();
+    for (kind, rate, batch_size) in [
+        (Kind::Live, args.rate, 1),
+        (Kind::Bulk, args.bulk_rate, args.batch),
+    ] {
+        let schedule = Schedule {
+            rate,
+            batch_size,
+            seconds: args.seconds,
+        };
+        let active = schedule.messages().min(sockets.into());
+        for socket in 0..u32::try_from(active)? {
+            plans.push(ScriptPlan {
+                space: spaces[(socket / per_space) as usize].clone(),
                 kind,
                 device: account.new_device(&mut SystemRandomness)?,
-                pace,
+                schedule,
                 socket: (socket, sockets),
                 text_bytes: usize::try_from(args.bytes)?,
-                most_bytes,
-            };
-            signing.push(tokio::task::spawn_blocking(move || {
-                plan.sign(UnixTime::now(), &mut SystemRandomness)
-            }));
+                max_bytes: MAX_SIGNED_BYTES / (kinds * active),
+            });
         }
     }
-    let mut parts = Vec::new();
-    for signed in signing {
-        let part = signed.await??;
-        // A socket of which nothing is asked would have nothing to wait for.
-        if !part.messages.is_empty() {
-            parts.push(part);
-        }
-    }
-    Ok(parts)
-}
-
-/// Opens a part's socket; where the host was not told to hold the space, as soon as it does.
-async fn open(args: &LoadArgs, url: &NodeUrl, space: &Space, mut part: Part) -> Result<Ready> {
-    let note = part.device.note(UnixTime::now(), &mut SystemRandomness)?;
-    let id = space.id().to_string();
-    loop {
-        let caller = Caller {
-            space: &id,
-            session: part.device.key(),
-            read_keys: space.read_keys().collect(),
-            nonce: Nonce(random_bytes(&mut SystemRandomness)?),
-            extra_roots: Vec::new(),
-        };
-        match pushing::open(url, &caller, note.as_ref()).await {
-            Ok((pusher, answers)) => {
-                return Ok(Ready {
-                    pusher,
-                    answers,
-                    part,
-                });
-            }
-            Err(DialError::Closed { code, .. })
-                if args.data.is_none() && code == Some(Close::NotAReader.code()) =>
-            {
-                tokio::time::sleep(ASK_AGAIN).await;
-            }
-            Err(error) => return Err(error).context("a socket can't be opened"),
-        }
-    }
+    let signing = plans.into_iter().map(|plan| async move {
+        let space = plan.space.clone();
+        let sign = move || plan.sign(UnixTime::now(), &mut SystemRandomness);
+        anyhow::Ok((space, tokio::task::spawn_blocking(sign).await??))
+    });
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    stream::iter(signing).buffered(threads).try_collect().await
 }

@@ -1,14 +1,16 @@
-//! `holdfast load`: pushes at a steady rate, and what a host makes of them.
+//! `holdfast load`: writes to a host at a steady rate, measures latency and reads everything back.
 //!
-//! Open loop: what is sent when is fixed beforehand, and a host that is slow is sent no less for
-//! it. Every wait counts from the moment a version was meant to be sent, so that a host that
-//! stops for a while shows in all that should have been sent meanwhile.
+//! The generator is open-loop: the schedule is fixed in advance, and latency counts from a version's
+//! scheduled time. A stall therefore shows in every version that was due during it.
 
 mod command;
-pub mod pacing;
-pub mod running;
+pub mod dialer;
+pub mod read_back;
+pub mod report;
+pub mod runner;
+pub mod schedule;
 pub mod signing;
-pub mod tally;
-pub mod told;
+pub mod stats;
+pub mod writer;
 
-pub use command::{LoadArgs, run};
+pub use command::{LoadArgs, prepare, run};

@@ -1,4 +1,4 @@
-//! The versions of a run, signed before it begins.
+//! Signs a run's versions in advance, so that signing does not distort latencies.
 
 use std::time::Duration;
 
@@ -15,75 +15,79 @@ use minca_record::json::Object;
 use minca_record::version::{LogPlace, Version};
 use minca_sync::envelope::MAX_MESSAGE_BYTES;
 
-use super::pacing::Pace;
+use super::schedule::Schedule;
 
-/// The collection everything is written to.
+/// The collection that all versions are written to.
 const COLLECTION: &str = "app.load";
 
-/// What is pushed, and how.
+/// How versions are pushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Single versions as they are written (`push-update`).
+    /// One at a time, as they are written (`push-update`).
     Live,
-    /// Batches, as a device that was away sends them (`versions`).
+    /// In batches, as after a period offline (`versions`).
     Bulk,
 }
 
-/// A message of the run.
+/// A message that is ready to send.
 #[derive(Debug)]
-pub struct Signed {
-    /// When it is meant to go out, after the start.
+pub struct SignedMessage {
+    /// Scheduled time, relative to the start.
     pub due: Duration,
-    /// The whole message.
+    /// The encoded message.
     pub message: Vec<u8>,
-    /// The versions in it.
+    /// The versions it contains.
     pub ids: Vec<ContentId>,
 }
 
-/// Bytes a message takes up here.
-fn bytes_of(signed: &Signed) -> u64 {
+/// Heap memory of a message, in bytes.
+fn bytes_of(signed: &SignedMessage) -> u64 {
     (signed.message.capacity() + signed.ids.capacity() * size_of::<ContentId>()) as u64
 }
 
-/// One socket's part of a run.
+/// The messages that one device sends.
 #[derive(Debug)]
-pub struct Part {
-    /// What it pushes.
+pub struct Script {
+    /// How they are pushed.
     pub kind: Kind,
-    /// Who it is. Each has a key of its own, as two sockets of one replace each other.
+    /// The author. Each socket needs its own, because sockets with one key replace each other.
     pub device: Device,
-    /// Its messages, in the order they go out.
-    pub messages: Vec<Signed>,
-    /// Bytes they take up.
-    pub bytes: u64,
+    /// The messages, in sending order.
+    pub messages: Vec<SignedMessage>,
 }
 
-/// What a part is made of.
+impl Script {
+    /// Total number of versions.
+    pub fn versions(&self) -> u64 {
+        self.messages.iter().map(|it| it.ids.len() as u64).sum()
+    }
+}
+
+/// The parameters of a [`Script`].
 #[derive(Clone, Debug)]
-pub struct PartPlan {
-    /// The space written to.
+pub struct ScriptPlan {
+    /// The space to write to.
     pub space: Space,
-    /// What is pushed.
+    /// How versions are pushed.
     pub kind: Kind,
-    /// Who signs.
+    /// The author.
     pub device: Device,
-    /// The pace of all parts of this kind.
-    pub pace: Pace,
-    /// Which of them this is, and how many there are.
+    /// The schedule shared by all scripts of this kind.
+    pub schedule: Schedule,
+    /// This script's index, and the number of scripts.
     pub socket: (u32, u32),
-    /// Bytes of text in a version's body.
+    /// Bytes of text in each body.
     pub text_bytes: usize,
-    /// Bytes the messages may take up.
-    pub most_bytes: u64,
+    /// Memory budget for the messages, in bytes.
+    pub max_bytes: u64,
 }
 
-impl PartPlan {
-    /// Signs all of it.
+impl ScriptPlan {
+    /// Signs every message.
     ///
     /// # Errors
-    /// It takes up too much; a message is larger than may be sent (04 §7.1); what comes out is no version (its text is too long); there are no
-    /// random bytes.
-    pub fn sign(mut self, now: UnixTime, randomness: &mut dyn Randomness) -> Result<Part> {
+    /// The memory budget or a size limit (04 §7.1) is exceeded, or randomness is unavailable.
+    pub fn sign(mut self, now: UnixTime, randomness: &mut dyn Randomness) -> Result<Script> {
         let root = self.device.account().did();
         let did = self.device.did();
         let note = self.device.note(now, randomness)?;
@@ -91,10 +95,10 @@ impl PartPlan {
         let mut place = LogPlace { n: 0, prev: None };
         let mut messages = Vec::new();
         let mut bytes = 0;
-        for number in self.pace.messages_of(socket, sockets) {
+        for number in self.schedule.messages_of(socket, sockets) {
             let mut ids = Vec::new();
             let mut forms = Vec::new();
-            for _ in 0..self.pace.versions_in(number) {
+            for _ in 0..self.schedule.versions_in(number) {
                 let key = new_record_key(&root, randomness)?;
                 let body = Object::from([("text", text(self.text_bytes, randomness)?)]);
                 let body =
@@ -125,29 +129,28 @@ impl PartPlan {
             );
             message.shrink_to_fit();
             ids.shrink_to_fit();
-            let signed = Signed {
-                due: self.pace.due(number),
+            let signed = SignedMessage {
+                due: self.schedule.due(number),
                 message,
                 ids,
             };
             bytes += bytes_of(&signed);
             ensure!(
-                bytes <= self.most_bytes,
-                "the versions to sign beforehand take up more than {} bytes a socket: lower the rate, the time or --bytes",
-                self.most_bytes
+                bytes <= self.max_bytes,
+                "the pre-signed versions exceed {} bytes per device: lower the rate, --seconds or --bytes",
+                self.max_bytes
             );
             messages.push(signed);
         }
-        Ok(Part {
+        Ok(Script {
             kind: self.kind,
             device: self.device,
             messages,
-            bytes,
         })
     }
 }
 
-/// A text of random characters, which no store packs into less than three quarters.
+/// Random text, which compresses to no less than three quarters.
 fn text(length: usize, randomness: &mut dyn Randomness) -> Result<String> {
     let mut bytes = vec![0; (length * 3).div_ceil(4)];
     randomness.fill(&mut bytes)?;
@@ -163,43 +166,41 @@ mod tests {
     use member::randomness::FixedRandomness;
     use minca_record::constitution::Visibility;
 
-    fn plan(visibility: Visibility, randomness: &mut FixedRandomness) -> PartPlan {
+    fn plan(visibility: Visibility, randomness: &mut FixedRandomness) -> ScriptPlan {
         let account = Account::new(randomness).unwrap();
         let founder = account.did().to_string();
         let now = UnixTime::from_milliseconds(1_790_424_000_000);
-        PartPlan {
+        ScriptPlan {
             space: Space::found("Load", visibility, &founder, now, randomness).unwrap(),
             kind: Kind::Bulk,
             device: account.new_device(randomness).unwrap(),
-            pace: Pace {
+            schedule: Schedule {
                 rate: 25,
-                each: 10,
+                batch_size: 10,
                 seconds: 2,
             },
             socket: (1, 2),
             text_bytes: 801,
-            most_bytes: 1 << 20,
+            max_bytes: 1 << 20,
         }
     }
 
     #[test]
-    fn a_socket_gets_its_messages_of_versions_with_texts_of_that_many_bytes() {
+    fn a_script_has_its_share_of_messages_with_the_requested_body_size() {
         for visibility in [Visibility::Public, Visibility::Private] {
             let mut randomness = FixedRandomness::new(4);
             let plan = plan(visibility, &mut randomness);
             let space = plan.space.clone();
             let now = UnixTime::from_milliseconds(1_790_424_000_000);
-            let part = plan.sign(now, &mut randomness).unwrap();
-            let counts: Vec<usize> = part.messages.iter().map(|m| m.ids.len()).collect();
+            let script = plan.sign(now, &mut randomness).unwrap();
+            let counts: Vec<usize> = script.messages.iter().map(|m| m.ids.len()).collect();
             assert_eq!(counts, [10, 10], "the second and the fourth of five");
-            assert_eq!(part.messages[1].due, Duration::from_millis(1200));
-            let taken: usize = part.messages.iter().map(|m| m.message.len()).sum();
-            assert!(part.bytes >= taken as u64);
+            assert_eq!(script.messages[1].due, Duration::from_millis(1200));
 
-            let message = String::from_utf8(part.messages[0].message.clone()).unwrap();
+            let message = String::from_utf8(script.messages[0].message.clone()).unwrap();
             let envelope: serde_json::Value = serde_json::from_str(&message).unwrap();
             let first = &envelope["payload"]["versions"][0];
-            assert_eq!(first["id"], part.messages[0].ids[0].to_string());
+            assert_eq!(first["id"], script.messages[0].ids[0].to_string());
             let second = &envelope["payload"]["versions"][1];
             assert_eq!(second["log"]["prev"], first["id"], "a line has no gaps");
             let read = minca_record::json::read(first.to_string().as_bytes(), 64).unwrap();
@@ -213,21 +214,21 @@ mod tests {
     }
 
     #[test]
-    fn more_than_memory_is_given_for_is_refused() {
+    fn a_script_over_the_memory_budget_is_refused() {
         let mut randomness = FixedRandomness::new(4);
         let mut plan = plan(Visibility::Public, &mut randomness);
-        plan.most_bytes = 10_000;
+        plan.max_bytes = 10_000;
         let now = UnixTime::from_milliseconds(1_790_424_000_000);
         assert!(plan.sign(now, &mut randomness).is_err());
     }
 
     #[test]
-    fn a_batch_that_no_host_reads_is_refused() {
+    fn an_oversized_batch_is_refused() {
         let mut randomness = FixedRandomness::new(4);
         let mut plan = plan(Visibility::Public, &mut randomness);
-        plan.pace.each = 20;
+        plan.schedule.batch_size = 20;
         plan.text_bytes = MAX_MESSAGE_BYTES / 20;
-        plan.most_bytes = u64::MAX;
+        plan.max_bytes = u64::MAX;
         let now = UnixTime::from_milliseconds(1_790_424_000_000);
         let error = plan.sign(now, &mut randomness).unwrap_err();
         assert!(error.to_string().contains("--batch"), "{error}");

@@ -29,7 +29,7 @@ use crate::clock::UnixTime;
 
 /// What is waited for at most, for each of: TCP and TLS and the upgrade together, the challenge,
 /// the welcome.
-const WAIT: Duration = Duration::from_millis(HELLO_WAIT_MS);
+pub(super) const WAIT: Duration = Duration::from_millis(HELLO_WAIT_MS);
 
 pub(super) type Socket = WebSocketStream<Box<dyn Stream>>;
 
@@ -70,7 +70,7 @@ pub enum DialError {
     #[error("expected a welcome signed by the node of the challenge")]
     Welcome,
     /// Nothing came in time.
-    #[error("waited {} s for {for_what}", WAIT.as_secs())]
+    #[error("timed out waiting for {for_what}")]
     TimedOut {
         /// What was waited for.
         for_what: &'static str,
@@ -141,9 +141,13 @@ pub struct Caller<'a> {
 }
 
 /// Dials and does the client's part of the handshake. What comes back is open; nothing was said on
-/// it yet.
-pub(super) async fn dial(url: &NodeUrl, caller: &Caller<'_>) -> Result<(Socket, Did), DialError> {
-    let mut socket = within("the upgrade", upgrade(url, caller)).await?;
+/// it yet. `timeout` applies to each step.
+pub(super) async fn dial(
+    url: &NodeUrl,
+    caller: &Caller<'_>,
+    timeout: Duration,
+) -> Result<(Socket, Did), DialError> {
+    let mut socket = within(timeout, "the upgrade", upgrade(url, caller)).await?;
     let did = caller.session.did();
     let pin = url.pin();
     let view = ClientView {
@@ -153,7 +157,7 @@ pub(super) async fn dial(url: &NodeUrl, caller: &Caller<'_>) -> Result<(Socket, 
         pin: pin.as_ref(),
     };
 
-    let message = within("the challenge", next_message(&mut socket)).await?;
+    let message = within(timeout, "the challenge", next_message(&mut socket)).await?;
     let challenge = match read_challenge(as_frame(&message), &view) {
         Ok(challenge) => challenge,
         Err(close) => {
@@ -164,7 +168,7 @@ pub(super) async fn dial(url: &NodeUrl, caller: &Caller<'_>) -> Result<(Socket, 
     let hello = write_hello(&view, &challenge, caller.session, &caller.read_keys, None);
     socket.send(Message::text(hello)).await?;
 
-    let message = within("the welcome", next_message(&mut socket)).await?;
+    let message = within(timeout, "the welcome", next_message(&mut socket)).await?;
     let now = UnixTime::now().seconds();
     if let Err(error) = check_welcome(as_frame(&message), &view, &challenge, now) {
         close_with(&mut socket, Close::ProtocolError).await;
@@ -194,10 +198,11 @@ async fn upgrade(url: &NodeUrl, caller: &Caller<'_>) -> Result<Socket, DialError
 }
 
 async fn within<T>(
+    timeout: Duration,
     for_what: &'static str,
     what: impl Future<Output = Result<T, DialError>>,
 ) -> Result<T, DialError> {
-    tokio::time::timeout(WAIT, what)
+    tokio::time::timeout(timeout, what)
         .await
         .unwrap_or(Err(DialError::TimedOut { for_what }))
 }

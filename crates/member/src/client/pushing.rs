@@ -1,6 +1,8 @@
 //! A connection that only pushes what was signed beforehand, with no replica behind it: what a
 //! load is made of.
 
+use std::time::Duration;
+
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt, StreamExt};
 use minca_record::content_id::ContentId;
@@ -9,11 +11,19 @@ use minca_record::json::Value;
 use minca_record::url::NodeUrl;
 use minca_sync::envelope::{Envelope, Kind, write_sync};
 use minca_sync::frame::Frame;
-use minca_sync::message::{Message as SyncMessage, write_push_update, write_versions};
+use minca_sync::message::{Message as SyncMessage, write_push_update, write_versions, write_want};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::dial::{self, Caller, DialError, Socket};
 use super::{ConnectionError, broken};
+
+/// Outlasts the time for which a host holds a handshake. The reference client has no timeout at all.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// A request for versions (05 §6.4). Its id is constant, so send one at a time.
+pub fn want(from: &Did, ids: &[ContentId]) -> Vec<u8> {
+    write_sync(from, |out| write_want(out, 1u32.into(), ids))
+}
 
 /// A live push of one version (05 §7), from the session key `from`.
 pub fn live_push(from: &Did, version: &[u8]) -> Vec<u8> {
@@ -35,7 +45,7 @@ pub async fn open(
     caller: &Caller<'_>,
     note: Option<&Value>,
 ) -> Result<(Pusher, Answers), DialError> {
-    let (mut socket, _) = dial::dial(url, caller).await?;
+    let (mut socket, _) = dial::dial(url, caller, HANDSHAKE_TIMEOUT).await?;
     let who = dial::who(&caller.session.did(), note);
     socket.send(Message::binary(who)).await?;
     let (sink, stream) = socket.split();
@@ -69,6 +79,22 @@ impl Answers {
     /// # Errors
     /// [`ConnectionError::Closed`], [`ConnectionError::Broken`].
     pub async fn stored(&mut self) -> Result<Vec<ContentId>, ConnectionError> {
+        self.next(ids_stored).await
+    }
+
+    /// The versions in the next response to a [`want`]. Other messages are skipped.
+    ///
+    /// # Errors
+    /// [`ConnectionError::Closed`], [`ConnectionError::Broken`].
+    pub async fn versions(&mut self) -> Result<Vec<Value>, ConnectionError> {
+        self.next(|bytes| match sync_message(bytes)? {
+            SyncMessage::Versions(response) => response.id.and(Some(response.versions)),
+            _ => None,
+        })
+        .await
+    }
+
+    async fn next<T>(&mut self, parse: fn(&[u8]) -> Option<T>) -> Result<T, ConnectionError> {
         loop {
             match self.stream.next().await {
                 None => {
@@ -84,8 +110,8 @@ impl Answers {
                     return Err(ConnectionError::Closed { code, reason });
                 }
                 Some(Ok(Message::Binary(bytes))) => {
-                    if let Some(ids) = ids_stored(&bytes) {
-                        return Ok(ids);
+                    if let Some(parsed) = parse(&bytes) {
+                        return Ok(parsed);
                     }
                 }
                 Some(Ok(_)) => {}
@@ -96,9 +122,16 @@ impl Answers {
 }
 
 fn ids_stored(bytes: &[u8]) -> Option<Vec<ContentId>> {
+    match sync_message(bytes)? {
+        SyncMessage::Stored(stored) => Some(stored.ids),
+        _ => None,
+    }
+}
+
+fn sync_message(bytes: &[u8]) -> Option<SyncMessage> {
     let envelope = Envelope::read(Frame::Binary(bytes)).ok()??;
-    match (envelope.kind, SyncMessage::read(envelope.payload)) {
-        (Kind::Sync, Ok(SyncMessage::Stored(stored))) => Some(stored.ids),
+    match envelope.kind {
+        Kind::Sync => SyncMessage::read(envelope.payload).ok(),
         _ => None,
     }
 }

@@ -1,10 +1,10 @@
-//! Having a host carry one space of an account that is kept nowhere: for whoever tries a host out.
+//! A temporary subscription that needs no local state, for `holdfast try` and `holdfast load`.
 
 use std::time::Duration;
 
 use anyhow::Context;
 use hosting::device::DescribedHost;
-use minca_record::derive::identity_key;
+use minca_record::derive::{hkdf, identity_key};
 use minca_record::did::Did;
 use minca_record::signing::SigningKey;
 use minca_record::url::NodeUrl;
@@ -19,10 +19,10 @@ use crate::randomness::{SystemRandomness, random_bytes};
 use crate::space::Space;
 use crate::try_out::new_device;
 
-/// How long a host may take to read a pass, looked at this often.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Interval between status requests while the host applies passes.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A subscription that carries one space.
+/// A subscription that carries a fixed set of spaces.
 #[derive(Debug)]
 pub struct Trial {
     client: HostClient,
@@ -31,27 +31,28 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// Subscribes at the host that `client` calls, hands over a carry space with a pass for `space`, and
-    /// waits until the host lets devices into that. `url` is where it takes them. As an account does
-    /// that uses the host, but that nothing is kept.
+    /// Subscribes, syncs a carry space with passes for `spaces` through `url`, and waits until the
+    /// host carries them all. `wait` limits each step.
     ///
     /// # Errors
-    /// What went wrong, at which step.
+    /// The step that failed, and its cause.
     pub async fn begin(
         client: HostClient,
         described: &DescribedHost,
         url: &NodeUrl,
         account: &Account,
-        space: &Space,
+        spaces: &[Space],
         wait: Duration,
     ) -> anyhow::Result<Trial> {
-        let key = identity_key(&random_bytes::<32>(&mut SystemRandomness)?);
+        let key = Trial::subscription_key(account);
         let trial = Trial {
             client,
             host: described.did,
             key,
         };
-        let carry_space = own_space::carry_space(account, &trial.host, 0)?;
+        // A new carry space, so that passes from the account's earlier trials do not count.
+        let generation = u64::from_be_bytes(random_bytes(&mut SystemRandomness)?);
+        let carry_space = own_space::carry_space(account, &trial.host, generation)?;
         let mut carry = new_device(&carry_space, account)?;
         let carry_key = carry_space.current_key();
         let carry_key = carry_key.context("expected the key of a space just made")?;
@@ -60,41 +61,34 @@ impl Trial {
         let attached = subscriber.attach(&account.did(), &invite).await;
         attached.context("handing over the carry space")?;
 
-        let passed = KnownSpace {
+        let known = spaces.iter().map(|space| KnownSpace {
             space: space.clone(),
             is_left: false,
-        };
-        bring_passes_up_to_date(&mut carry, &[passed], UnixTime::now())?;
+        });
+        bring_passes_up_to_date(&mut carry, &known.collect::<Vec<_>>(), UnixTime::now())?;
         let mut connection = Connection::open(url, &mut carry, Options::default()).await?;
         connection.sync_until_level(&mut carry, wait).await?;
         connection.close(&mut carry).await;
-        trial.until_let_in(url, account, space, wait).await?;
+        let hosted = async {
+            while subscriber.status().await?.status.spaces < spaces.len() as u64 {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            anyhow::Ok(())
+        };
+        let hosted = tokio::time::timeout(wait, hosted).await;
+        hosted.context("waiting for the host to apply the passes")??;
         Ok(trial)
     }
 
-    async fn until_let_in(
-        &self,
-        url: &NodeUrl,
-        account: &Account,
-        space: &Space,
-        wait: Duration,
-    ) -> anyhow::Result<()> {
-        let mut device = new_device(space, account)?;
-        let let_in = async {
-            loop {
-                match Connection::open(url, &mut device, Options::default()).await {
-                    Err(error) if error.is_not_let_in() => tokio::time::sleep(LOOK_EVERY).await,
-                    opened => return opened,
-                }
-            }
-        };
-        let opened = tokio::time::timeout(wait, let_in).await;
-        let connection = opened.context("waiting for the host to hold the space")??;
-        connection.close(&mut device).await;
-        Ok(())
+    /// The subscription's key. It is derived from the account so that an operator can mark it as paid.
+    pub fn subscription_key(account: &Account) -> SigningKey {
+        identity_key(&hkdf::<32>(
+            account.seed(),
+            "holdfast/trial-subscription/v1",
+        ))
     }
 
-    /// Has the host carry nothing any more.
+    /// Detaches the carry space.
     ///
     /// # Errors
     /// [`CallError`](super::call::CallError).

@@ -1,0 +1,69 @@
+//! Connects one device to one space, with the reference client's backoff.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use member::client::pushing::{self, Answers, Pusher};
+use member::client::{Caller, ConnectError};
+use member::clock::UnixTime;
+use member::identity::Device;
+use member::randomness::{SystemRandomness, random_bytes};
+use member::space::Space;
+use minca_record::did::Did;
+use minca_record::url::NodeUrl;
+use minca_sync::handshake::Nonce;
+
+/// Concurrent handshakes while connecting and reading back.
+pub(super) const CONCURRENCY: usize = 16;
+
+/// Dials a host's URLs in rotation, as a load balancer would.
+#[derive(Debug)]
+pub struct Dialer {
+    urls: Arc<[NodeUrl]>,
+    next: usize,
+    space: Space,
+    device: Device,
+}
+
+impl Dialer {
+    /// Starts with the URL at index `first`, modulo their number.
+    ///
+    /// # Panics
+    /// If `urls` is empty.
+    pub fn new(urls: Arc<[NodeUrl]>, first: usize, space: Space, device: Device) -> Dialer {
+        let next = first % urls.len();
+        Dialer {
+            urls,
+            next,
+            space,
+            device,
+        }
+    }
+
+    pub(super) fn session(&self) -> Did {
+        self.device.did()
+    }
+
+    /// Makes one attempt, at the next URL.
+    pub(super) async fn dial(&mut self) -> Result<(Pusher, Answers), ConnectError> {
+        let url = &self.urls[self.next];
+        self.next = (self.next + 1) % self.urls.len();
+        let note = self.device.note(UnixTime::now(), &mut SystemRandomness)?;
+        let caller = Caller {
+            space: &self.space.id().to_string(),
+            session: self.device.key(),
+            read_keys: self.space.read_keys().collect(),
+            nonce: Nonce(random_bytes(&mut SystemRandomness)?),
+            extra_roots: Vec::new(),
+        };
+        Ok(pushing::open(url, &caller, note.as_ref()).await?)
+    }
+}
+
+/// The reference client's delay after `failures` failed dials in a row: `min(2^n, 30)` s ± 25 %,
+/// whatever the close code.
+pub(super) fn redial_delay(failures: u32) -> Duration {
+    let [jitter] = random_bytes(&mut SystemRandomness).unwrap_or([128]);
+    let delay = Duration::from_secs(2u64.saturating_pow(failures).min(30));
+    delay.mul_f64(0.75 + f64::from(jitter) / 512.0)
+}

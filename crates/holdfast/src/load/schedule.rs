@@ -1,0 +1,122 @@
+//! The send schedule, which is fixed before the run.
+
+use std::time::Duration;
+
+const NANOS: u128 = 1_000_000_000;
+
+/// A steady rate of versions, grouped into messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Schedule {
+    /// Versions per second.
+    pub rate: u32,
+    /// Versions per message, at least 1. The last message may have fewer.
+    pub batch_size: u32,
+    /// Duration in seconds.
+    pub seconds: u32,
+}
+
+impl Schedule {
+    /// Total number of versions.
+    pub fn versions(&self) -> u64 {
+        u64::from(self.rate) * u64::from(self.seconds)
+    }
+
+    /// Total number of messages.
+    pub fn messages(&self) -> u64 {
+        self.versions().div_ceil(u64::from(self.batch_size.max(1)))
+    }
+
+    /// Number of versions in message `number`, counted from 0.
+    pub fn versions_in(&self, number: u64) -> u64 {
+        let batch_size = u64::from(self.batch_size.max(1));
+        self.versions()
+            .saturating_sub(number.saturating_mul(batch_size))
+            .min(batch_size)
+    }
+
+    /// Time after the start at which message `number` is due.
+    pub fn due(&self, number: u64) -> Duration {
+        let before = u128::from(number) * u128::from(self.batch_size.max(1));
+        let nanos = before * NANOS / u128::from(self.rate.max(1));
+        Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+    }
+
+    /// The message numbers assigned to `socket`, round-robin over `sockets`.
+    pub fn messages_of(&self, socket: u32, sockets: u32) -> impl Iterator<Item = u64> + use<> {
+        let step = usize::try_from(sockets.max(1)).unwrap_or(usize::MAX);
+        (u64::from(socket)..self.messages()).step_by(step)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn schedule() -> impl Strategy<Value = Schedule> {
+        (0u32..3000, 1u32..=200, 1u32..20).prop_map(|(rate, batch_size, seconds)| Schedule {
+            rate,
+            batch_size,
+            seconds,
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn the_schedule_stays_within_one_message_of_the_rate(
+            schedule in schedule(),
+            milliseconds in 0u64..20_000,
+        ) {
+            let at = Duration::from_millis(milliseconds);
+            let due: u64 = (0..schedule.messages())
+                .take_while(|number| schedule.due(*number) <= at)
+                .map(|number| schedule.versions_in(number))
+                .sum();
+            let steady = (u64::from(schedule.rate) * milliseconds / 1000).min(schedule.versions());
+            prop_assert!(due >= steady && due <= steady + u64::from(schedule.batch_size));
+        }
+
+        #[test]
+        fn every_version_goes_out_once_within_the_time_over_one_socket(
+            schedule in schedule(),
+            sockets in 1u32..9,
+        ) {
+            let mut numbers: Vec<u64> = (0..sockets)
+                .flat_map(|socket| schedule.messages_of(socket, sockets))
+                .collect();
+            numbers.sort_unstable();
+            prop_assert_eq!(&numbers, &(0..schedule.messages()).collect::<Vec<_>>());
+            let versions: u64 = numbers.iter().map(|number| schedule.versions_in(*number)).sum();
+            prop_assert_eq!(versions, schedule.versions());
+            let end = Duration::from_secs(schedule.seconds.into());
+            prop_assert!(numbers.iter().all(|number| schedule.due(*number) < end));
+        }
+    }
+
+    #[test]
+    fn a_rate_of_three_a_second_has_no_drift() {
+        let schedule = Schedule {
+            rate: 3,
+            batch_size: 1,
+            seconds: 3000,
+        };
+        assert_eq!(schedule.due(0), Duration::ZERO);
+        assert_eq!(schedule.due(1), Duration::from_nanos(333_333_333));
+        assert_eq!(schedule.due(3 * 2999), Duration::from_secs(2999));
+    }
+
+    #[test]
+    fn the_last_batch_has_the_remainder() {
+        let schedule = Schedule {
+            rate: 250,
+            batch_size: 200,
+            seconds: 3,
+        };
+        let counts: Vec<u64> = (0..schedule.messages())
+            .map(|n| schedule.versions_in(n))
+            .collect();
+        assert_eq!(counts, [200, 200, 200, 150]);
+        assert_eq!(schedule.due(1), Duration::from_millis(800));
+        assert_eq!(schedule.versions_in(4), 0);
+    }
+}

@@ -1,0 +1,300 @@
+//! Throughput, latency and connection statistics of a run.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use member::client::{ConnectError, ConnectionError, DialError};
+use serde::Serialize;
+
+use super::report::{Second, Total};
+use super::signing::Kind;
+
+/// Distinct error messages kept. The host chooses part of their text.
+const MAX_ERRORS: usize = 32;
+
+#[derive(Debug, Default)]
+pub(super) struct Stats {
+    live: WriteStats,
+    bulk: WriteStats,
+    connections: ConnectionStats,
+    disconnected: u64,
+}
+
+/// Disconnects and redials.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct ConnectionStats {
+    /// Attempts to reconnect, successful or not.
+    pub redials: u64,
+    /// Redials that got an HTTP error, a close or a timeout instead of a welcome.
+    pub refused_handshakes: u64,
+    /// Redials that failed at the TCP or TLS level.
+    pub failed_connects: u64,
+    /// Number of disconnects and failed redials by cause.
+    pub errors: BTreeMap<String, u64>,
+}
+
+impl Stats {
+    pub(super) fn of(&mut self, kind: Kind) -> &mut WriteStats {
+        match kind {
+            Kind::Live => &mut self.live,
+            Kind::Bulk => &mut self.bulk,
+        }
+    }
+
+    pub(super) fn record_disconnect(&mut self, error: &ConnectionError) {
+        self.disconnected += 1;
+        self.record_error(error.to_string());
+    }
+
+    pub(super) fn record_redial(&mut self, error: Option<&ConnectError>) {
+        self.connections.redials += 1;
+        match error {
+            None => self.disconnected -= 1,
+            Some(ConnectError::Dial(DialError::Io(_))) => self.connections.failed_connects += 1,
+            Some(_) => self.connections.refused_handshakes += 1,
+        }
+        if let Some(error) = error {
+            self.record_error(error.to_string());
+        }
+    }
+
+    fn record_error(&mut self, error: String) {
+        let errors = &mut self.connections.errors;
+        if errors.len() < MAX_ERRORS || errors.contains_key(&error) {
+            *errors.entry(error).or_default() += 1;
+        }
+    }
+
+    /// Ends the current one-second interval, `at` seconds after the start.
+    pub(super) fn second(&mut self, at: u64) -> Second {
+        let [live, bulk] = [&mut self.live, &mut self.bulk].map(|it| {
+            it.is_used()
+                .then(|| it.take_interval(Duration::from_secs(1)))
+        });
+        Second {
+            at,
+            live,
+            bulk,
+            disconnected: self.disconnected,
+        }
+    }
+
+    pub(super) fn total(&self, elapsed: Duration, sending: Duration, interrupted: bool) -> Total {
+        let [live, bulk] =
+            [&self.live, &self.bulk].map(|it| it.is_used().then(|| it.overall(sending)));
+        Total {
+            seconds: elapsed.as_secs_f64(),
+            live,
+            bulk,
+            unsent: self.live.unsent() + self.bulk.unsent(),
+            connections: self.connections.clone(),
+            read_back: None,
+            interrupted,
+        }
+    }
+}
+
+/// Statistics of one [`Kind`]. Every latency is kept, so percentiles are exact.
+#[derive(Debug, Default)]
+pub(super) struct WriteStats {
+    planned: u64,
+    total: Counts,
+    /// Microseconds from the scheduled time to the acknowledgement, in arrival order.
+    latencies: Vec<u32>,
+    /// The counts at the end of the previous interval.
+    reported: Counts,
+    /// Time of the last acknowledgement, relative to the start.
+    last_stored: Duration,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Counts {
+    sent: u64,
+    bytes: u64,
+    stored: u64,
+    max_send_lag: Duration,
+}
+
+impl WriteStats {
+    /// Adds scheduled versions.
+    pub(super) fn plan(&mut self, versions: u64) {
+        self.planned += versions;
+    }
+
+    /// Records a message first sent `late` after its scheduled time.
+    pub(super) fn sent(&mut self, versions: u64, bytes: u64, late: Duration) {
+        self.total.sent += versions;
+        self.total.bytes += bytes;
+        self.total.max_send_lag = self.total.max_send_lag.max(late);
+        self.reported.max_send_lag = self.reported.max_send_lag.max(late);
+    }
+
+    /// Records an acknowledgement. Both times are relative to the start.
+    pub(super) fn stored(&mut self, due: Duration, at: Duration) {
+        let latency = at.saturating_sub(due).as_micros();
+        self.latencies
+            .push(u32::try_from(latency).unwrap_or(u32::MAX));
+        self.total.stored += 1;
+        self.last_stored = self.last_stored.max(at);
+    }
+
+    /// Whether any version is scheduled.
+    pub(super) fn is_used(&self) -> bool {
+        self.planned > 0
+    }
+
+    /// Versions sent but not acknowledged.
+    pub(super) fn unacknowledged(&self) -> u64 {
+        self.total.sent - self.total.stored.min(self.total.sent)
+    }
+
+    /// Versions scheduled but not sent.
+    pub(super) fn unsent(&self) -> u64 {
+        self.planned.saturating_sub(self.total.sent)
+    }
+
+    /// Summarizes the `elapsed` time since the previous call.
+    pub(super) fn take_interval(&mut self, elapsed: Duration) -> Summary {
+        let before = self.reported;
+        self.reported = Counts {
+            max_send_lag: Duration::ZERO,
+            ..self.total
+        };
+        let from = usize::try_from(before.stored).unwrap_or(usize::MAX);
+        let latencies = self.latencies.get(from..).unwrap_or_default().to_vec();
+        let counts = Counts {
+            sent: self.total.sent - before.sent,
+            bytes: self.total.bytes - before.bytes,
+            stored: self.total.stored - before.stored,
+            max_send_lag: before.max_send_lag,
+        };
+        self.summarize(counts, latencies, elapsed, elapsed)
+    }
+
+    /// Summarizes the whole run, whose sending took `sending`.
+    pub(super) fn overall(&self, sending: Duration) -> Summary {
+        let storing = self.last_stored.max(sending);
+        self.summarize(self.total, self.latencies.clone(), sending, storing)
+    }
+
+    fn summarize(
+        &self,
+        counts: Counts,
+        mut latencies: Vec<u32>,
+        sending: Duration,
+        storing: Duration,
+    ) -> Summary {
+        latencies.sort_unstable();
+        let latency =
+            |percent| percentile(&latencies, percent).map(|latency| f64::from(latency) / 1000.0);
+        Summary {
+            sent: counts.sent,
+            stored: counts.stored,
+            unacknowledged: self.unacknowledged(),
+            bytes: counts.bytes,
+            sent_per_second: rate(counts.sent, sending),
+            stored_per_second: rate(counts.stored, storing),
+            p50_ms: latency(50),
+            p90_ms: latency(90),
+            p99_ms: latency(99),
+            max_ms: latency(100),
+            max_send_lag_ms: counts.max_send_lag.as_secs_f64() * 1000.0,
+        }
+    }
+}
+
+/// Statistics of an interval. Latencies are `None` if nothing was acknowledged in it.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Summary {
+    /// Versions sent, excluding resends.
+    pub sent: u64,
+    /// Versions acknowledged.
+    pub stored: u64,
+    /// Versions in flight at the end of the interval.
+    pub unacknowledged: u64,
+    /// Bytes sent, excluding resends.
+    pub bytes: u64,
+    /// Versions sent per second.
+    pub sent_per_second: f64,
+    /// Versions acknowledged per second.
+    pub stored_per_second: f64,
+    /// Median latency from the scheduled time to the acknowledgement, in milliseconds.
+    pub p50_ms: Option<f64>,
+    /// 90th percentile latency in milliseconds.
+    pub p90_ms: Option<f64>,
+    /// 99th percentile latency in milliseconds.
+    pub p99_ms: Option<f64>,
+    /// Maximum latency in milliseconds.
+    pub max_ms: Option<f64>,
+    /// Longest delay of a send behind its schedule, in milliseconds.
+    pub max_send_lag_ms: f64,
+}
+
+/// The nearest-rank percentile.
+fn percentile(sorted: &[u32], percent: usize) -> Option<u32> {
+    let rank = (sorted.len() * percent).div_ceil(100);
+    sorted.get(rank.checked_sub(1)?).copied()
+}
+
+fn rate(count: u64, time: Duration) -> f64 {
+    match time.is_zero() {
+        true => 0.0,
+        false => count as f64 / time.as_secs_f64(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    proptest! {
+        #[test]
+        fn percentiles_use_the_nearest_rank(
+            mut values in proptest::collection::vec(0u32..50, 1..300),
+            percent in 1usize..=100,
+        ) {
+            values.sort_unstable();
+            let enough = |value: u32| {
+                let within = values.iter().filter(|other| **other <= value).count();
+                within * 100 >= percent * values.len()
+            };
+            let least = values.iter().copied().find(|value| enough(*value));
+            prop_assert_eq!(percentile(&values, percent), least);
+        }
+    }
+
+    #[test]
+    fn an_empty_sample_has_no_percentile() {
+        assert_eq!(percentile(&[], 50), None);
+    }
+
+    #[test]
+    fn intervals_report_deltas_and_the_total_reports_everything() {
+        let ms = Duration::from_millis;
+        let mut live = WriteStats::default();
+        live.plan(5);
+        live.sent(1, 100, ms(3));
+        live.sent(1, 100, ms(1));
+        live.stored(ms(0), ms(40));
+        let first = live.take_interval(SECOND);
+        assert_eq!((first.sent, first.stored, first.bytes), (2, 1, 200));
+        assert_eq!((first.unacknowledged, first.max_ms), (1, Some(40.0)));
+        assert_eq!(first.max_send_lag_ms, 3.0);
+
+        live.sent(1, 100, ms(2));
+        live.stored(ms(500), ms(1_200));
+        let second = live.take_interval(SECOND);
+        assert_eq!((second.sent, second.stored), (1, 1));
+        assert_eq!(second.p50_ms, Some(700.0), "from the scheduled time");
+        assert_eq!(second.max_send_lag_ms, 2.0);
+
+        let all = live.overall(ms(1_500));
+        assert_eq!((all.sent, all.stored, all.unacknowledged), (3, 2, 1));
+        assert_eq!((all.p50_ms, all.max_ms), (Some(40.0), Some(700.0)));
+        assert_eq!((all.sent_per_second, all.max_send_lag_ms), (2.0, 3.0));
+        assert_eq!(live.unsent(), 2);
+    }
+}
