@@ -4,6 +4,7 @@
 mod admin;
 mod blind;
 mod carried;
+mod cluster;
 mod containers;
 mod deleting;
 mod doctor;

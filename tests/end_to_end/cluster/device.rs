@@ -1,0 +1,154 @@
+//! A full client that redials until its operation completes.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use member::client::{ConnectError, Connection, ConnectionError, Options};
+use member::files::{SealedFile, content_length};
+use member::identity::Account;
+use member::randomness::SystemRandomness;
+use member::replica::Replica;
+use member::space::Space;
+use minca_record::content_id::ContentId;
+use minca_record::url::NodeUrl;
+use minca_record::version::Version;
+
+use super::TIMEOUT;
+use crate::kit::replica;
+
+/// Shorter than the real client's, to hit more of the moments around a takeover.
+const REDIAL_DELAY: Duration = Duration::from_millis(300);
+
+pub struct Device {
+    pub replica: Replica,
+    urls: Vec<NodeUrl>,
+    connection: Option<Connection>,
+}
+
+impl Device {
+    /// A device without versions. It dials `urls` in rotation, starting at index `first`.
+    pub fn new(account: &Account, space: &Space, urls: &[NodeUrl], first: usize) -> Device {
+        let mut urls = urls.to_vec();
+        urls.rotate_left(first);
+        let replica = replica(space, account.new_device(&mut SystemRandomness).unwrap());
+        Device {
+            replica,
+            urls,
+            connection: None,
+        }
+    }
+
+    /// Disconnects and adopts the keys of `space`, as if they came through the account's registry.
+    pub fn adopt_keys(&mut self, space: &Space) {
+        self.connection = None;
+        let device = self.replica.device().clone();
+        let old = std::mem::replace(&mut self.replica, replica(space, device.clone()));
+        self.replica = Replica::new(
+            space.clone(),
+            device,
+            old.into_holdings(),
+            Box::new(SystemRandomness),
+        );
+    }
+
+    pub fn versions(&self) -> BTreeSet<ContentId> {
+        self.replica
+            .holdings()
+            .versions()
+            .map(|it| it.id())
+            .collect()
+    }
+
+    /// Redials until the host either admits the device or rejects it as a reader.
+    async fn dial(&mut self) -> Result<Connection, ConnectError> {
+        let started = Instant::now();
+        loop {
+            let opened =
+                Connection::open(&self.urls[0], &mut self.replica, Options::default()).await;
+            self.urls.rotate_left(1);
+            match opened {
+                Err(error) if !error.is_not_let_in() => {
+                    assert!(started.elapsed() < TIMEOUT, "{error}")
+                }
+                verdict => return verdict,
+            }
+            tokio::time::sleep(REDIAL_DELAY).await;
+        }
+    }
+
+    /// Pushes `versions`, and syncs until the host has them all and the device has all of `wanted`.
+    pub async fn sync(&mut self, mut versions: &[Version], wanted: &BTreeSet<ContentId>) {
+        loop {
+            let mut connection = match self.connection.take() {
+                Some(connection) => connection,
+                None => {
+                    // Reconciliation uploads them.
+                    versions = &[];
+                    self.dial().await.expect("a member is admitted")
+                }
+            };
+            let replica = &mut self.replica;
+            let syncing = async {
+                for version in versions {
+                    connection.push(replica, version).await?;
+                }
+                connection.sync_until_level(replica, TIMEOUT).await?;
+                let has_all = |it: &Replica| wanted.iter().all(|id| it.holdings().holds(id));
+                connection.drive(replica, TIMEOUT, has_all).await
+            };
+            match syncing.await {
+                Ok(()) => return self.connection = Some(connection),
+                Err(error @ ConnectionError::TimedOut { .. }) => panic!("sync is stuck: {error}"),
+                Err(_) => tokio::time::sleep(REDIAL_DELAY).await,
+            }
+        }
+    }
+
+    /// Serves a file for about two seconds at most. Returns whether the host has it.
+    pub async fn offer(&mut self, file: &SealedFile) -> bool {
+        self.sync(&[], &BTreeSet::new()).await;
+        let connection = self.connection.as_mut().unwrap();
+        let served = connection
+            .serve_until_kept(&mut self.replica, file.named, Duration::ZERO, |_| {})
+            .await;
+        if !matches!(served, Ok(()) | Err(ConnectionError::TimedOut { .. })) {
+            self.connection = None;
+        }
+        served.is_ok()
+    }
+
+    /// Downloads and decrypts a file. `None` if the host did not deliver it.
+    pub async fn download(&mut self, file: &SealedFile) -> Option<Vec<u8>> {
+        self.sync(&[], &BTreeSet::new()).await;
+        let mut connection = self.connection.take()?;
+        if connection
+            .fetch_file(&mut self.replica, file.named, None, TIMEOUT, |_| {})
+            .await
+            .is_err()
+        {
+            connection.drop_silently(&mut self.replica);
+            return None;
+        }
+        self.connection = Some(connection);
+        let (range, mut content) = (0..content_length(file.named.size), Vec::new());
+        self.replica.read_file(file, &range, &mut content).unwrap();
+        Some(content)
+    }
+
+    /// Asks for updates on the current connection, and asserts that the host ends it.
+    pub async fn assert_disconnected(&mut self) {
+        let mut connection = self.connection.take().unwrap();
+        connection.say_hello(&mut self.replica);
+        let end = connection
+            .drive(&mut self.replica, TIMEOUT, |_| false)
+            .await;
+        assert!(
+            !matches!(end, Err(ConnectionError::TimedOut { .. })),
+            "a removed member stays connected"
+        );
+    }
+
+    pub async fn assert_rejected(&mut self) {
+        assert!(self.dial().await.is_err(), "a removed member was admitted");
+    }
+}

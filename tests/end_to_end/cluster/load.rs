@@ -1,0 +1,103 @@
+//! The generator of `holdfast load`, running in the background on 200 spaces.
+
+use std::time::Duration;
+
+use clap::Parser;
+use holdfast::load::read_back::{Receipt, read_back};
+use holdfast::load::report::{Second, Total};
+use holdfast::load::{LoadArgs, prepare, runner};
+use testkit::cluster::{Cluster, NodeId};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use super::{TIMEOUT, log};
+
+pub const SPACES: usize = 200;
+
+/// Versions per second, over all spaces.
+const RATE: usize = 40;
+
+#[derive(Parser)]
+struct Cli {
+    #[command(flatten)]
+    args: LoadArgs,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    stored: u64,
+    disconnected: u64,
+}
+
+pub struct Load {
+    progress: watch::Receiver<Progress>,
+    stop: CancellationToken,
+    task: JoinHandle<anyhow::Result<(Total, Vec<Receipt>)>>,
+}
+
+impl Load {
+    /// Starts writing, with enough versions for `seconds`.
+    pub async fn start(cluster: &Cluster, fronts: &[NodeId], seconds: u64) -> Load {
+        let mut line =
+            format!("load --spaces {SPACES} --rate {RATE} --bytes 100 --seconds {seconds}");
+        for &front in fronts {
+            line += &format!(" --url {}", cluster[front].url_text());
+        }
+        let args = Cli::parse_from(line.split(' ')).args;
+        let (_, writers) = Box::pin(prepare(&args, &mut std::io::sink()))
+            .await
+            .unwrap();
+        let (sender, progress) = watch::channel(Progress::default());
+        let report = move |second: Second| {
+            sender.send_modify(|it| {
+                it.stored += second.live.unwrap().stored;
+                it.disconnected = second.disconnected;
+            });
+            Ok(())
+        };
+        let (stop, duration) = (CancellationToken::new(), Duration::from_secs(seconds));
+        let running = runner::run(
+            writers,
+            duration,
+            TIMEOUT,
+            stop.clone().cancelled_owned(),
+            report,
+        );
+        log("load started");
+        Load {
+            progress,
+            stop,
+            task: tokio::spawn(running),
+        }
+    }
+
+    /// Waits until more versions are acknowledged and at least `connected` devices are connected.
+    pub async fn until_progress(&mut self, connected: usize) {
+        let before = self.progress.borrow().stored;
+        let waiting = self
+            .progress
+            .wait_for(|it| it.stored > before && SPACES - it.disconnected as usize >= connected);
+        let waited = tokio::time::timeout(TIMEOUT, waiting).await;
+        waited
+            .expect("the load makes progress")
+            .expect("the load outlasts the test");
+    }
+
+    /// Stops writing, and asserts that every version sent is acknowledged and can be read back.
+    pub async fn finish(self) -> (Total, Vec<Receipt>) {
+        self.stop.cancel();
+        let (total, mut receipts) = self.task.await.unwrap().unwrap();
+        log(serde_json::to_string(&total).unwrap());
+        assert!(total.is_acknowledged(), "{total}");
+        assert_readable(&mut receipts).await;
+        (total, receipts)
+    }
+}
+
+/// Asserts that the host returns every acknowledged version.
+pub async fn assert_readable(receipts: &mut [Receipt]) {
+    let result = read_back(receipts, TIMEOUT).await;
+    log(format_args!("{result:?}"));
+    assert!(result.is_complete() && result.found > 0, "{result:?}");
+}

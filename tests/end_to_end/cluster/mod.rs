@@ -1,0 +1,33 @@
+//! Fault tests of a cluster of real processes. CONTRIBUTING.md explains how to run them.
+#![allow(clippy::print_stderr, reason = "the timeline explains a failure")]
+
+mod audit;
+mod device;
+mod load;
+mod nemesis;
+mod processes;
+mod team;
+
+use std::time::Duration;
+
+/// Limit for anything that must happen eventually. Only a failing test waits this long.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Prints a line of the timeline, with a timestamp comparable to the servers' logs.
+fn log(event: impl std::fmt::Display) {
+    eprintln!("{} {event}", crate::kit::now());
+}
+
+/// Like `eventually!`, but polls slowly enough for conditions that query a busy cluster.
+async fn until(description: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let polling = async {
+        while !condition().await {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, polling)
+        .await
+        .expect(description);
+}
