@@ -285,6 +285,11 @@ impl Engine {
             && !self.fetching.is_keeping()
     }
 
+    /// Whether received versions are still being validated or committed.
+    pub fn is_ingesting(&self) -> bool {
+        !self.intake.is_idle()
+    }
+
     /// Ids noted of all peers: found in sessions, to be asked for, to be sent.
     pub fn ids_noted(&self) -> usize {
         self.peers.values().map(|peer| peer.ids_noted()).sum()

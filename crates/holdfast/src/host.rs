@@ -340,8 +340,7 @@ impl Host {
         if self.front.has_failed() || self.worker.has_failed() || self.serving.is_finished() {
             return Some("a listener, router or committer task died; see the preceding error");
         }
-        let lost = self.worker.has_lost_its_leases();
-        lost.then_some("other processes took over all its leases, or the lease manager died")
+        None
     }
 
     /// Stops: sockets are closed, open spaces come to rest, the bucket gets what it

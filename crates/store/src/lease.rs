@@ -30,7 +30,7 @@ impl fmt::Display for Holder {
 }
 
 /// The right to write one shard, until it is released or taken over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Lease {
     /// The leased shard.
     pub shard: Shard,

@@ -4,6 +4,7 @@
 //! them commit at once.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use engine::StoreFailure;
 use engine::rows::{Batch, VersionRow};
@@ -12,7 +13,7 @@ use store::{BatchError, Lease, Shard, SpaceBatch, Store, StoreError};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::jobs::FlushQueue;
-use crate::lease::Leases;
+use crate::shards::Leases;
 
 /// Batches of a shard that may wait for a commit. An engine has at most one.
 const BATCHES_WAITING: usize = 1_024;
@@ -24,6 +25,7 @@ const BATCHES_PER_COMMIT: usize = 64;
 pub(crate) struct Committer {
     /// By the shard's number.
     shards: Vec<mpsc::Sender<Order>>,
+    versions: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
@@ -48,6 +50,7 @@ impl Committer {
         at_once: usize,
     ) -> Committer {
         let turns = Arc::new(Semaphore::new(at_once.max(1)));
+        let versions = Arc::default();
         let start = |shard| {
             let (orders, waiting) = mpsc::channel(BATCHES_WAITING);
             let task = Task {
@@ -56,12 +59,13 @@ impl Committer {
                 held: held.clone(),
                 due: Arc::clone(due),
                 turns: Arc::clone(&turns),
+                versions: Arc::clone(&versions),
             };
             tokio::spawn(task.run(waiting));
             orders
         };
         let shards = (0..store.shards()).map(start).collect();
-        Committer { shards }
+        Committer { shards, versions }
     }
 
     /// Whether a shard's task has died. While this handle exists, only a panic ends one.
@@ -78,12 +82,9 @@ impl Committer {
         settled.await.map_err(|_| StoreFailure::Lost)
     }
 
-    /// As [`Committer::settle`], for all shards.
-    pub(crate) async fn settle_all(&self) -> Result<(), StoreFailure> {
-        for shard in (0..).map(Shard).take(self.shards.len()) {
-            self.settle(shard).await?;
-        }
-        Ok(())
+    /// Versions committed since the start.
+    pub(crate) fn versions_committed(&self) -> u64 {
+        self.versions.load(Ordering::Relaxed)
     }
 
     async fn hand_over(&self, shard: Shard, order: Order) -> Result<(), StoreFailure> {
@@ -122,6 +123,7 @@ struct Task {
     due: Arc<FlushQueue>,
     /// A permit for each commit that may be landing.
     turns: Arc<Semaphore>,
+    versions: Arc<AtomicU64>,
 }
 
 impl Task {
@@ -188,6 +190,8 @@ impl Task {
             Ok(outcomes) => {
                 for (batch, outcome) in batches.iter().zip(&outcomes) {
                     if outcome.is_ok() {
+                        let count = batch.batch.keep.len() as u64;
+                        self.versions.fetch_add(count, Ordering::Relaxed);
                         self.due.committed(batch.space, bytes_of(&batch.batch));
                     }
                 }

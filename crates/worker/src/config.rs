@@ -8,6 +8,10 @@ use engine::EngineConfig;
 /// A worker's settings.
 #[derive(Clone, Debug)]
 pub struct WorkerConfig {
+    /// Identifies the worker to the operator, for example a pod name. Need not be unique.
+    pub name: String,
+    /// The `host:port` at which other processes reach the worker's link, if they can.
+    pub link_address: Option<String>,
     /// Threads that check signatures; at least one.
     pub verify_threads: usize,
     /// A space nobody is connected to is closed after so long.
@@ -58,6 +62,8 @@ pub struct WorkerConfig {
 impl Default for WorkerConfig {
     fn default() -> WorkerConfig {
         WorkerConfig {
+            name: "worker".to_owned(),
+            link_address: None,
             verify_threads: std::thread::available_parallelism().map_or(1, usize::from),
             idle_close: Duration::from_secs(60),
             space_memory: 512 << 20,

@@ -4,7 +4,7 @@
 //! which connection is in which space (`router`); a task per connection parses
 //! what its peer sends; a task per open space drives an engine; a task per shard
 //! commits what they hand it; threads of their own check signatures; `jobs`
-//! write to the bucket; one task keeps the leases. Each hands on over a bounded
+//! write to the bucket; `shards` manages the leases. Each hands on over a bounded
 //! channel and waits where that is full, so that a slow part slows what feeds
 //! it, down to the socket, and nothing else.
 
@@ -19,7 +19,6 @@ mod fair_semaphore;
 mod files;
 mod hosting;
 mod jobs;
-mod lease;
 mod memory;
 mod metrics;
 mod opening;
@@ -27,6 +26,7 @@ mod outage;
 mod parser;
 mod pause;
 mod router;
+mod shards;
 mod shared;
 mod sockets;
 mod space;

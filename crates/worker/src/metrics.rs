@@ -46,6 +46,12 @@ pub struct WorkerMetrics {
     pub memory_freed: IntCounterVec,
     /// Shards whose lease this worker holds.
     pub shards: IntGauge,
+    /// Shards of the whole cluster without a lease, as this worker last saw it.
+    pub unowned_shards: IntGauge,
+    /// Shard leases that this worker `acquired`, `released` or `lost`.
+    pub shard_changes: IntCounterVec,
+    /// Seconds that a handover waited for the shard's spaces to close.
+    pub handover_seconds: Histogram,
     /// Seconds that the bucket is behind, by what it lacks: `write`, what no segment holds yet;
     /// `rewrite`, what segments still hold. And how many that may be while all is well.
     pub behind: IntGaugeVec,
@@ -173,6 +179,19 @@ impl WorkerMetrics {
                 "done",
             )?,
             shards: IntGauge::new("minca_host_shards", "Shards whose lease this process holds")?,
+            unowned_shards: IntGauge::new(
+                "minca_host_unowned_shards",
+                "Shards of the cluster that no process holds a lease on",
+            )?,
+            shard_changes: counters(
+                "minca_host_shard_changes_total",
+                "Shard leases that this worker acquired, released or lost",
+                "event",
+            )?,
+            handover_seconds: Histogram::with_opts(HistogramOpts::new(
+                "minca_host_handover_seconds",
+                "Time to finish a shard's commits and close its spaces before releasing it",
+            ))?,
             behind: IntGaugeVec::new(
                 Opts::new(
                     "minca_host_bucket_behind_seconds",
@@ -256,6 +275,12 @@ impl WorkerMetrics {
         registry.register(Box::new(metrics.waiting_for_memory.clone()))?;
         registry.register(Box::new(metrics.memory_freed.clone()))?;
         registry.register(Box::new(metrics.shards.clone()))?;
+        for event in ["acquired", "released", "lost"] {
+            metrics.shard_changes.with_label_values(&[event]);
+        }
+        registry.register(Box::new(metrics.shard_changes.clone()))?;
+        registry.register(Box::new(metrics.unowned_shards.clone()))?;
+        registry.register(Box::new(metrics.handover_seconds.clone()))?;
         registry.register(Box::new(metrics.behind.clone()))?;
         registry.register(Box::new(metrics.behind_bound.clone()))?;
         registry.register(Box::new(metrics.segments.clone()))?;

@@ -8,8 +8,7 @@ use engine::Judge;
 use engine::rows::{Terms, WaitingRow};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use link::LinkSender;
-use link::{ConnectionId, ToFront};
+use link::{LinkSender, ToFront};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -17,9 +16,10 @@ use minca_record::json::{self, Value};
 use minca_sync::close::Close;
 use minca_sync::shallow::Sums;
 use prometheus::IntGauge;
-use store::Lease;
+use store::{Lease, StoreError};
 use tokio::sync::mpsc;
 
+use crate::connection::Proven;
 use crate::hosting::apply_passes;
 use crate::memory::Share;
 use crate::shared::Shared;
@@ -59,35 +59,72 @@ async fn begin(
         if lobby.is_empty() {
             continue;
         }
+        let Some(mut guard) = shared.guard_for(&space) else {
+            lobby.reject(Rejection::NotOwner, &to_front).await;
+            continue;
+        };
+        let lease = guard.lease();
         let mut share = shared.memory.share(space);
-        let most = shared.config.wait_for_memory;
-        let refusal = match lobby.wait_for(&mut share, &mut inputs, most).await {
+        let limit = shared.config.wait_for_memory;
+        let wait = tokio::select! {
+            wait = lobby.wait_for(&mut share, &mut inputs, limit) => wait,
+            () = guard.closing() => Wait::ShardClosing,
+        };
+        let rejection = match wait {
             Wait::IsOver => {
-                // From before anything is read of it: what changes since is told to its task.
-                let here = shared.open_spaces.opens(space);
-                match open(&shared, space).await {
+                // Registered before the first read, so that the task learns of every later change.
+                let registration = shared.open_spaces.opens(space);
+                let opened = tokio::select! {
+                    opened = open(&shared, space, lease) => opened,
+                    () = guard.closing() => Err(Rejection::NotOwner),
+                };
+                match opened {
                     Ok(opened) => {
-                        let while_open = (here, CountedOpen::new(&shared));
-                        let task = SpaceTask::new(shared, space, opened, share, inputs, to_front);
+                        let while_open = (registration, CountedOpen::new(&shared));
+                        let task =
+                            SpaceTask::new(shared, space, guard, opened, share, inputs, to_front);
                         let running = task.run(lobby.joining).map(move |inputs| {
                             drop(while_open);
                             inputs
                         });
                         return Ok(running.boxed());
                     }
-                    Err(refusal) => refusal,
+                    Err(rejection) => rejection,
                 }
             }
             Wait::TookTooLong => {
                 share.freed("refused");
-                Close::TryAgainLater
+                Close::TryAgainLater.into()
             }
+            Wait::ShardClosing => Rejection::NotOwner,
             Wait::IsInVain => continue,
             Wait::HostStops => return Err(inputs),
         };
-        let code = refusal.code();
-        for connection in lobby.connections() {
-            let _ = to_front.send(ToFront::Refused { connection, code }).await;
+        lobby.reject(rejection, &to_front).await;
+    }
+}
+
+/// Why a space was not opened.
+#[derive(Clone, Copy)]
+enum Rejection {
+    /// The front-end holds the handshake and retries.
+    NotOwner,
+    Refused(Close),
+}
+
+impl From<Close> for Rejection {
+    fn from(close: Close) -> Rejection {
+        Rejection::Refused(close)
+    }
+}
+
+impl From<StoreError> for Rejection {
+    fn from(error: StoreError) -> Rejection {
+        match error {
+            StoreError::Unavailable(_) | StoreError::Aborted(_) | StoreError::Fenced => {
+                Rejection::NotOwner
+            }
+            _ => Close::CouldNotOpen.into(),
         }
     }
 }
@@ -104,6 +141,7 @@ enum Wait {
     TookTooLong,
     /// Whoever waited is gone.
     IsInVain,
+    ShardClosing,
     HostStops,
 }
 
@@ -112,11 +150,20 @@ impl Lobby {
         self.joining.is_empty()
     }
 
-    fn connections(&self) -> impl Iterator<Item = ConnectionId> {
-        self.joining.iter().filter_map(|input| match input {
-            Input::Join(proven) => Some(proven.connection),
-            _ => None,
-        })
+    async fn reject(self, rejection: Rejection, to_front: &LinkSender<ToFront>) {
+        for input in self.joining {
+            let Input::Join(Proven { connection, .. }) = input else {
+                continue;
+            };
+            let reply = match rejection {
+                Rejection::NotOwner => ToFront::NotOwner { connection },
+                Rejection::Refused(close) => ToFront::Refused {
+                    connection,
+                    code: close.code(),
+                },
+            };
+            let _ = to_front.send(reply).await;
+        }
     }
 
     fn take(&mut self, input: Input) {
@@ -177,9 +224,6 @@ impl Drop for CountedOpen {
 
 /// What a space's task begins with.
 pub(crate) struct Opened {
-    /// What it is written under: held before anything was read of the space, so that
-    /// nobody else has written since, unless it is lost.
-    pub(crate) lease: Lease,
     /// Count and sum of every collection with at least one version.
     pub(crate) sums: Vec<(String, Sums)>,
     /// Who may write what, by the access versions stored.
@@ -196,22 +240,17 @@ pub(crate) struct Opened {
     pub(crate) terms: Terms,
 }
 
-/// Opens a space, or says what whoever waits for it is refused with.
-async fn open(shared: &Arc<Shared>, space: ContentId) -> Result<Opened, Close> {
-    let Some(lease) = shared.lease_for(&space) else {
-        // Another worker serves it, or will.
-        return Err(Close::TryAgainLater);
-    };
+/// Loads a space. `lease` predates the first read, so the result is current for as long as it lasts.
+async fn open(shared: &Arc<Shared>, space: ContentId, lease: Lease) -> Result<Opened, Rejection> {
     let settled = shared.committer.settle(lease.shard).await;
     settled.map_err(|_| Close::CouldNotOpen)?;
-    let failed = |_| Close::CouldNotOpen;
-    let door = shared.store.door(&space).await.map_err(failed)?;
+    let door = shared.store.door(&space).await?;
     let door = door.ok_or(Close::NotAReader)?;
-    let opened = shared.store.open(&space).await.map_err(failed)?;
+    let opened = shared.store.open(&space).await?;
     let opened = opened.ok_or(Close::NotAReader)?;
     if opened.terms.is_carry_space {
         // A peer that finds itself level concludes that its passes are in effect.
-        apply_passes(shared, lease, space).await.map_err(failed)?;
+        apply_passes(shared, lease, space).await?;
     }
     let constitution = read_constitution(space, &opened.constitution).ok_or_else(|| {
         tracing::error!("a space's stored constitution does not check out");
@@ -229,7 +268,6 @@ async fn open(shared: &Arc<Shared>, space: ContentId) -> Result<Opened, Close> {
         Close::CouldNotOpen
     })?;
     Ok(Opened {
-        lease,
         sums: opened.sums,
         waiting: opened.waiting,
         judge,

@@ -80,6 +80,19 @@ impl StoreLog {
         }
     }
 
+    /// Runs `operation` for at most `limit`, and records a timeout as a failure.
+    pub(crate) async fn within<T>(
+        &self,
+        step: StepKind,
+        limit: Duration,
+        operation: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        timeout(limit, operation).await.unwrap_or_else(|_| {
+            self.failed(Operation::Step(step), &timed_out());
+            Err(timed_out())
+        })
+    }
+
     /// How often to call [`StoreLog::probe`].
     pub(crate) fn probe_interval(&self) -> Duration {
         self.grace / 4

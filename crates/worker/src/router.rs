@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use link::ReadPolicy;
 use link::{ConnectionId, ToFront, ToWorker};
@@ -82,6 +83,8 @@ impl Router {
                 Some(order) = orders.recv() => self.ordered(order),
                 Some(ended) = self.tasks.join_next(), if !self.tasks.is_empty() => self.ended(ended),
             }
+            let count = self.connections.len() as u64;
+            self.shared.connections.store(count, Ordering::Relaxed);
         }
         drop(orders);
         self.connections.clear();
@@ -91,15 +94,17 @@ impl Router {
 
     fn heard(&mut self, message: ToWorker) {
         match message {
-            ToWorker::Lookup {
-                request: ask,
-                space,
-            } => {
-                tokio::spawn(answer(
-                    Arc::clone(&self.shared),
-                    self.to_front.clone(),
-                    (ask, space),
-                ));
+            ToWorker::Lookup { request, space } => {
+                let (shared, to_front) = (Arc::clone(&self.shared), self.to_front.clone());
+                tokio::spawn(async move {
+                    let policy = read_policy(&shared, &space).await;
+                    let _ = to_front.send(ToFront::ReadPolicy { request, policy }).await;
+                });
+            }
+            ToWorker::Admit {
+                connection, space, ..
+            } if self.shared.guard_for(&space).is_none() => {
+                self.send(ToFront::NotOwner { connection });
             }
             ToWorker::Admit {
                 connection,
@@ -128,7 +133,8 @@ impl Router {
                 if !fits {
                     self.connections.remove(&connection);
                     tracing::warn!("a front-end sent more than a connection's window holds");
-                    self.close(connection, Close::InternalError);
+                    let code = Close::InternalError.code();
+                    self.send(ToFront::Close { connection, code });
                 }
             }
             ToWorker::Credit { connection, bytes } => {
@@ -147,17 +153,10 @@ impl Router {
         }
     }
 
-    /// Closes a socket without waiting for room in the link.
-    fn close(&self, connection: ConnectionId, close: Close) {
+    /// Sends without waiting for capacity on the link.
+    fn send(&self, message: ToFront) {
         let to_front = self.to_front.clone();
-        tokio::spawn(async move {
-            let _ = to_front
-                .send(ToFront::Close {
-                    connection,
-                    code: close.code(),
-                })
-                .await;
-        });
+        tokio::spawn(async move { to_front.send(message).await });
     }
 
     fn ordered(&mut self, order: Order) {
@@ -222,28 +221,15 @@ impl Router {
     }
 }
 
-/// Says what a proof for a space is judged against. The cost is the same where
-/// there is no such space.
-async fn answer(
-    shared: Arc<Shared>,
-    to_front: LinkSender<ToFront>,
-    (ask, space): (u64, ContentId),
-) {
-    let door = shared.store.door(&space).await;
-    let door = match door {
-        Ok(Some(door)) => {
-            door.read_key
-                .map_or(ReadPolicy::Public, |read_key| ReadPolicy::Private {
-                    read_key,
-                })
-        }
-        // Where the store can't tell, whoever asks hears nothing else (04 §5.3 step 6).
-        Ok(None) | Err(_) => ReadPolicy::NotHosted,
-    };
-    let _ = to_front
-        .send(ToFront::ReadPolicy {
-            request: ask,
-            policy: door,
-        })
-        .await;
+/// Needs no lease, and costs the same whether or not the space exists.
+async fn read_policy(shared: &Shared, space: &ContentId) -> ReadPolicy {
+    match shared.store.door(space).await {
+        Ok(Some(row)) => row
+            .read_key
+            .map_or(ReadPolicy::Public, |read_key| ReadPolicy::Private {
+                read_key,
+            }),
+        Ok(None) => ReadPolicy::NotHosted,
+        Err(_) => ReadPolicy::Unavailable,
+    }
 }

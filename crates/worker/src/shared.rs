@@ -1,6 +1,7 @@
 //! What the tasks of one worker have in common.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bucket::Bucket;
@@ -19,11 +20,11 @@ use crate::fair_semaphore::FairSemaphore;
 use crate::files::{FileRoom, SmallFiles};
 use crate::hosting::{Carrying, OpenSpaces};
 use crate::jobs::{Queues, SpaceLocks};
-use crate::lease::Leases;
 use crate::memory::SpaceMemory;
 use crate::metrics::WorkerMetrics;
 use crate::pause::Pause;
 use crate::router::Order;
+use crate::shards::{Leases, ShardGuard};
 use crate::who::NoteChecks;
 
 /// Shared by all tasks of a worker; none of it is written to but through itself.
@@ -51,6 +52,8 @@ pub(crate) struct Shared {
     pub(crate) file_room: FileRoom,
     pub(crate) small_files: SmallFiles,
     pub(crate) metrics: WorkerMetrics,
+    /// The number of connections, which the router reports.
+    pub(crate) connections: AtomicU64,
     /// Commands for the router.
     pub(crate) orders: mpsc::Sender<Order>,
     /// How the spaces open here are held.
@@ -65,6 +68,11 @@ impl Shared {
     /// What a space is written under now; `None` where its shard isn't held here.
     pub(crate) fn lease_for(&self, space: &ContentId) -> Option<Lease> {
         self.lease_of(self.store.shard_of(space))
+    }
+
+    /// A guard on the space's shard, if this worker admits peers to it now.
+    pub(crate) fn guard_for(&self, space: &ContentId) -> Option<ShardGuard> {
+        self.held.borrow().guard(self.store.shard_of(space))
     }
 
     /// The shard's lease, if this worker can write under it now.

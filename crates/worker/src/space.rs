@@ -19,15 +19,15 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::close::Close;
 use store::{HeldAs, Lease};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Duration, Instant};
 
 use crate::budget::Taken;
 use crate::connection::{Barrier, Proven};
-use crate::lease::{self, Leases};
 use crate::memory::{Share, Told};
 use crate::metrics::WorkerMetrics;
 use crate::opening::Opened;
+use crate::shards::ShardGuard;
 use crate::shared::Shared;
 use crate::sockets::{Admission, Sockets};
 
@@ -56,8 +56,8 @@ const AN_EVENT: usize = 4 << 10;
 /// Milliseconds after which a space in use says anew what it takes.
 const SAID_EVERY: Millis = 100;
 
-/// How long a space may take to finish what is on its way in when the worker stops.
-const TO_COME_TO_REST: Duration = Duration::from_secs(5);
+/// How long a space may take to finish its work in flight before it closes.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a space's task is told.
 #[derive(Debug)]
@@ -135,7 +135,7 @@ pub(crate) struct SpaceTask {
     terms: Terms,
     /// What it is written under.
     lease: Lease,
-    held: watch::Receiver<Leases>,
+    guard: ShardGuard,
     engine: Engine,
     inputs: mpsc::Receiver<Input>,
     to_front: LinkSender<ToFront>,
@@ -164,13 +164,13 @@ impl SpaceTask {
     pub(crate) fn new(
         shared: Arc<Shared>,
         space: ContentId,
+        guard: ShardGuard,
         opened: Opened,
         memory: Share,
         inputs: mpsc::Receiver<Input>,
         to_front: LinkSender<ToFront>,
     ) -> Box<SpaceTask> {
         let Opened {
-            lease,
             sums,
             waiting,
             judge,
@@ -197,8 +197,8 @@ impl SpaceTask {
             engine.begin_reading_back();
         }
         Box::new(SpaceTask {
-            lease,
-            held: shared.held.clone(),
+            lease: guard.lease(),
+            guard,
             heard: shared.now(),
             stall: StallGauge::new(&shared.metrics),
             memory,
@@ -257,9 +257,10 @@ impl SpaceTask {
                 just_ticked = false;
                 tokio::select! {
                     biased;
-                    () = lease::lost(&mut self.held, &self.lease) => {
-                        // Whoever dials again may come to the worker that has it now.
-                        self.let_everyone_go(Close::TryAgainLater.code()).await;
+                    () = self.guard.closing() => {
+                        self.finish_work(|task| task.engine.is_ingesting()).await;
+                        // Peers redial and reach the next owner.
+                        self.let_everyone_go(Close::ShuttingDown.code()).await;
                         return self.inputs;
                     }
                     told = self.memory.told() => match told {
@@ -353,14 +354,15 @@ impl SpaceTask {
     }
 
     /// Drives the work in flight, without taking input, while `is_busy` holds and for at most
-    /// [`TO_COME_TO_REST`], so that peers need not send it again.
+    /// [`FINISH_TIMEOUT`], so that peers need not send it again.
     async fn finish_work(&mut self, is_busy: fn(&SpaceTask) -> bool) -> Next {
-        let end = Instant::now() + TO_COME_TO_REST;
+        let end = Instant::now() + FINISH_TIMEOUT;
         while is_busy(self) && Instant::now() < end {
             let wake = self.wake_at().map_or(end, |at| at.min(end));
             let event = tokio::select! {
                 biased;
                 Some(event) = self.under_way.next(), if !self.under_way.is_empty() => event,
+                () = self.guard.revoked() => return Next::End,
                 () = sleep_until(Some(wake)) => Event::Tick,
             };
             if self.handle(event).await == Next::End {
@@ -446,6 +448,10 @@ impl SpaceTask {
             read_key,
             address,
         } = proven;
+        if !self.is_admitting() {
+            say(&self.to_front, ToFront::NotOwner { connection }).await;
+            return None;
+        }
         if read_key != self.read_key || self.engine.is_session_barred(&did) {
             say(
                 &self.to_front,
@@ -518,6 +524,11 @@ impl SpaceTask {
             self.is_unsaid = true;
         }
         Next::GoOn
+    }
+
+    fn is_admitting(&self) -> bool {
+        let current = self.shared.guard_for(&self.space);
+        current.is_some_and(|guard| guard.lease() == self.lease)
     }
 
     /// Whether nobody needs the space now.

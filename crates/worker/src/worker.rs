@@ -3,15 +3,16 @@
 use std::sync::Arc;
 
 use bucket::{Bucket, FlushPolicy, have_read_back};
-use link::WorkerEnd;
+use link::{LinkSender, ToFront, WorkerEnd};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use store::{
-    CarriedSpace, Holder, Lease, NewSpace, RetentionClock, Shard, Store, StoreAround, StoreError,
+    CarriedSpace, Holder, LeaderLease, Lease, NewSpace, RetentionClock, Shard, Store, StoreAround,
+    StoreError,
 };
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant, timeout};
 
 use crate::address_work::AddressWork;
 use crate::committer::Committer;
@@ -20,13 +21,13 @@ use crate::cpu_pool::CpuPool;
 use crate::fair_semaphore::FairSemaphore;
 use crate::files::{FileRoom, SmallFiles};
 use crate::hosting::{Carrying, Hosting, OpenSpaces, let_go_changed};
-use crate::jobs::{FlushQueue, Jobs, Queues, SpaceLocks, flush_all, scan_on_lease_change};
-use crate::lease::Keeper;
+use crate::jobs::{FlushQueue, Jobs, Queues, SpaceLocks, flush_all};
 use crate::memory::SpaceMemory;
 use crate::metrics::WorkerMetrics;
 use crate::outage::StoreLog;
 use crate::pause::Pause;
 use crate::router::{Order, Router};
+use crate::shards::{LeaseManager, Leases};
 use crate::shared::Shared;
 use crate::space::LetGo;
 use crate::system::seconds_since_1970;
@@ -36,10 +37,13 @@ use crate::who::NoteChecks;
 /// Orders that may wait for the router.
 const ORDERS_WAITING: usize = 16;
 
+/// How long a stop waits for the router to process the last messages of a link that is down.
+const ROUTER_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Why a worker could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("the leases could not be taken: {0}")]
+    #[error("the worker could not register in the database: {0}")]
     Store(#[from] StoreError),
     #[error("the threads that check signatures and parse messages could not be started: {0}")]
     Threads(#[from] std::io::Error),
@@ -80,24 +84,25 @@ impl From<Arc<dyn Store>> for Stores {
 pub struct Worker {
     shared: Arc<Shared>,
     log: Arc<StoreLog>,
-    jobs: Jobs,
-    /// Taken by whoever stops the worker.
+    leases: LeaseManager,
+    /// `None` once stopped.
     tasks: Mutex<Option<Tasks>>,
-    stop_leases: watch::Sender<bool>,
 }
 
-/// What a stop waits for.
+/// The parts that a stop consumes.
 struct Tasks {
     router: JoinHandle<()>,
-    leases: JoinHandle<()>,
+    to_front: LinkSender<ToFront>,
+    jobs: Jobs,
 }
 
 impl Worker {
-    /// Takes the leases that are free and starts all tasks. `node` is the host's DID, `holder`
-    /// this process, `end` the link to the front-end.
+    /// Registers the worker, acquires those of its shards that are free, and starts all tasks. It
+    /// never waits for a shard. `node` is the host's DID, `holder` identifies this process, and `end`
+    /// is the link to the front-ends.
     ///
     /// # Errors
-    /// [`StartError`]. Waits where others hold all leases.
+    /// [`StartError`].
     pub async fn start(
         config: WorkerConfig,
         node: Did,
@@ -119,20 +124,11 @@ impl Worker {
         ));
         // Before any deadline is set.
         retention.read().await?;
-        let count = metrics.shards.clone();
         let carrying = stores
             .hosting
             .map(|hosting| Carrying::new(hosting, Arc::clone(&log), Arc::clone(&retention)));
         let carrying = carrying.map(Arc::new);
-        let keeper = Keeper::start(
-            Arc::clone(&store),
-            Arc::clone(&log),
-            holder,
-            config.lease,
-            count,
-        );
-        let (keeper, held) = keeper.await?;
-        let (stop_leases, leases_stop) = watch::channel(false);
+        let (leases, held) = watch::channel(Leases::default());
         let pool = Arc::new(CpuPool::start(config.verify_threads)?);
         let due = Arc::new(FlushQueue::new(FlushPolicy {
             after: config.flush_after,
@@ -160,26 +156,26 @@ impl Worker {
             notes: NoteChecks::default(),
             held,
             metrics,
+            connections: 0.into(),
             orders,
             open_spaces: OpenSpaces::default(),
             carrying,
             started: Instant::now(),
         });
+        let leases = LeaseManager::start(Arc::clone(&shared), Arc::clone(&log), holder, leases);
+        let leases = leases.await?;
         let (to_front, from_front) = end.split();
-        let router = Router::new(Arc::clone(&shared), to_front);
-        let router = router.run(from_front, waiting);
-        let scans = scan_on_lease_change(Arc::clone(&shared));
-        Ok(Worker {
+        let router = Router::new(Arc::clone(&shared), to_front.clone());
+        let tasks = Tasks {
+            router: tokio::spawn(router.run(from_front, waiting)),
+            to_front,
             jobs: Jobs::start(&shared, &log, stores.spaces),
+        };
+        Ok(Worker {
             shared,
             log,
-            tasks: Mutex::new(Some(Tasks {
-                router: tokio::spawn(router),
-                leases: tokio::spawn(async {
-                    tokio::join!(keeper.keep(leases_stop), scans);
-                }),
-            })),
-            stop_leases,
+            leases,
+            tasks: Mutex::new(Some(tasks)),
         })
     }
 
@@ -188,8 +184,8 @@ impl Worker {
         self.readiness().is_ok()
     }
 
-    /// Checks that the worker holds a lease and that the database is not failing persistently.
-    /// The bucket is not considered, because commits do not depend on it.
+    /// Checks that heartbeats succeed and that the database is not failing persistently.
+    /// A worker without shards is ready. The bucket is ignored, because commits do not depend on it.
     ///
     /// # Errors
     /// The cause, for the operator.
@@ -197,11 +193,11 @@ impl Worker {
         if let Some(cause) = self.log.persistent_failure() {
             return Err(cause);
         }
-        if self.shared.held.borrow().is_empty() {
+        if !self.leases.is_registered() || self.shared.held.borrow().is_paused() {
             return Err(self
                 .log
                 .cause()
-                .unwrap_or_else(|| "waiting for a database lease".to_owned()));
+                .unwrap_or_else(|| "waiting to renew the database leases".to_owned()));
         }
         Ok(())
     }
@@ -216,17 +212,17 @@ impl Worker {
         self.shared.held.borrow().lease_of(shard).is_some()
     }
 
-    /// Whether other processes took over the last lease it had: this one stores nothing
-    /// any more, and is to be stopped.
-    pub fn has_lost_its_leases(&self) -> bool {
-        // The task that keeps leases ends where there is none left to keep.
-        self.shared.held.has_changed().is_err()
+    /// The leader lease while this worker holds it. Singleton jobs run under it.
+    pub fn leadership(&self) -> watch::Receiver<Option<LeaderLease>> {
+        self.leases.leadership()
     }
 
-    /// Whether the router or a committer has died. Their state cannot be rebuilt, so the process
-    /// must restart.
+    /// Whether the router, a committer or the lease manager has died. Their state cannot be rebuilt,
+    /// so the process must restart.
     pub fn has_failed(&self) -> bool {
-        self.shared.orders.is_closed() || self.shared.committer.has_failed()
+        self.shared.orders.is_closed()
+            || self.shared.committer.has_failed()
+            || self.leases.has_ended()
     }
 
     /// Holds a space from now on, or changes its read key; peers let in on
@@ -334,30 +330,18 @@ impl Worker {
         flush_all(&self.shared).await
     }
 
-    /// Stops, once the front-end is gone: open spaces come to rest, the bucket gets
-    /// what it lacks, the leases are given back. True when the bucket has everything.
+    /// Hands the shards over to the other workers and deregisters. The last worker flushes its shards
+    /// before it releases them. Keep the link up meanwhile, so that commits in flight are acknowledged.
+    ///
+    /// Returns whether every shard was either taken over or completely flushed.
     pub async fn stop(&self) -> bool {
         let Some(tasks) = self.tasks.lock().await.take() else {
             return false;
         };
-        if let Err(error) = tasks.router.await {
-            tracing::error!(
-                panicked = error.is_panic(),
-                "the task that hears the link failed"
-            );
+        if tasks.to_front.is_down() {
+            let _ = timeout(ROUTER_TIMEOUT, tasks.router).await;
         }
-        if self.shared.committer.settle_all().await.is_err() {
-            tracing::error!("a task that commits is gone");
-        }
-        let flushed = self.jobs.stop(&self.shared).await;
-        self.stop_leases.send_replace(true);
-        if let Err(error) = tasks.leases.await {
-            tracing::error!(
-                panicked = error.is_panic(),
-                "the task that keeps the leases failed"
-            );
-        }
-        flushed
+        self.leases.stop(tasks.jobs).await
     }
 
     fn lease_for(&self, space: &ContentId) -> Result<Lease, CarryError> {

@@ -67,9 +67,6 @@ async fn compact(shared: &Shared, lease: &Lease, space: ContentId) -> Result<(),
     loop {
         let _permit = shared.pause.permit().await;
         let _lock = shared.space_locks.lock(space).await;
-        if shared.lease_for(&space) != Some(*lease) {
-            return Ok(());
-        }
         let step = compaction.step(store, bucket, fresh_id()?, seconds_since_1970());
         let step = step.await?;
         metrics.segments.inc_by(step.written);

@@ -20,6 +20,7 @@ use tokio::time::{Duration, Instant, timeout};
 use super::MIN_INTERVAL;
 use super::breaker::CircuitBreaker;
 use crate::config::WorkerConfig;
+use crate::shards::while_valid;
 use crate::shared::Shared;
 use crate::system::{fresh_id, seconds_since_1970};
 
@@ -47,6 +48,8 @@ pub(crate) struct FlushQueue {
 struct State {
     pending: HashMap<ContentId, Pending>,
     pulling: HashSet<ContentId>,
+    /// Shards that have not been scanned since their lease was acquired or resumed.
+    unscanned: HashSet<Shard>,
 }
 
 #[derive(Default)]
@@ -118,6 +121,7 @@ impl FlushQueue {
     }
 
     pub(super) fn scan(&self, shard: Shard) {
+        self.state.lock().unscanned.insert(shard);
         self.shards.trigger(shard);
     }
 
@@ -212,13 +216,20 @@ pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
     );
 }
 
-/// Starts the timer for versions this process did not commit, such as a previous owner's.
+/// Finds pending versions that the queue does not track. A previous owner's are flushed at once:
+/// restarting their timer at every handover could postpone them indefinitely.
 async fn scan(shared: Arc<Shared>, shard: Shard) -> Result<Next, Error> {
     if shared.lease_of(shard).is_none() {
         return Ok(Next::Done);
     }
-    for space in shared.store.spaces_to_segment(shard, usize::MAX).await? {
-        shared.queues.flush.committed(space, 0);
+    let spaces = shared.store.spaces_to_segment(shard, usize::MAX).await?;
+    let queue = &shared.queues.flush;
+    let is_first_scan = queue.state.lock().unscanned.remove(&shard);
+    for space in spaces {
+        match is_first_scan {
+            true => queue.expedite(space),
+            false => queue.committed(space, 0),
+        }
     }
     Ok(Next::After(
         shared.config.flush_after.max(Duration::from_secs(60)),
@@ -242,7 +253,11 @@ async fn flush(shared: Arc<Shared>, space: ContentId) -> Result<Next, Error> {
         true => Some(queue.oversized.acquire().await?),
         false => None,
     };
-    let flushed = write_segment(&shared, &lease, space).await?;
+    let write = Box::pin(write_segment(&shared, &lease, space));
+    let Some(flushed) = while_valid(&shared.held, lease, write).await.transpose()? else {
+        // The next run checks the lease again.
+        return Ok(Next::Continue);
+    };
     Ok(match slice {
         Slice::Full(_) if flushed.more => queue.finish(space, flushed.bytes, None),
         Slice::Full(bytes) => queue.finish(space, bytes, None),
@@ -277,7 +292,7 @@ async fn write_segment(shared: &Shared, lease: &Lease, space: ContentId) -> Resu
 }
 
 /// Backs up everything committed before this call, with one attempt per space. Returns false if a
-/// space failed or stalled, or a lease was missing. The jobs keep retrying either way.
+/// space failed or stalled, or a lease was paused or ended. The jobs keep retrying either way.
 pub(crate) async fn flush_all(shared: &Shared) -> bool {
     let (store, queues) = (&shared.store, &shared.queues);
     let leases = shared.held.borrow().clone();
@@ -301,7 +316,7 @@ pub(crate) async fn flush_all(shared: &Shared) -> bool {
             runs.push(queues.flush.spaces.run_now(space));
         }
     }
-    let mut is_complete = !leases.is_empty();
+    let mut is_complete = true;
     loop {
         let segments = shared.metrics.segments.get();
         match timeout(STALL_TIMEOUT, runs.next()).await {
@@ -320,10 +335,7 @@ pub(crate) async fn flush_all(shared: &Shared) -> bool {
             }
         }
     }
-    is_complete
-        && leases
-            .shards()
-            .all(|shard| shared.lease_of(shard) == leases.lease_of(shard))
+    is_complete && shared.held.borrow().is_uninterrupted_since(&leases)
 }
 
 #[cfg(test)]

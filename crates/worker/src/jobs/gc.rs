@@ -8,6 +8,7 @@ use jobs::{Error, Job, Next, Runner};
 use minca_record::content_id::ContentId;
 use store::{Lease, RetentionClock, Shard, StoreError};
 
+use super::metadata::RepairGuard;
 use super::scan::{Found, SpaceJob};
 use super::scan_interval;
 use crate::hosting::{begin_deleting_given_up, narrow, spaces_to_narrow};
@@ -40,9 +41,9 @@ pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
         Arc::clone(shared),
         tick,
     );
-    runner.spawn_periodic(
+    runner.spawn(
         Job::new("expire_uploads"),
-        UPLOAD_INTERVAL,
+        &queues.expire_uploads,
         Arc::clone(shared),
         expire_uploads,
     );
@@ -55,9 +56,14 @@ async fn tick(shared: Arc<Shared>) -> Result<(), Error> {
     Ok(())
 }
 
-async fn expire_uploads(shared: Arc<Shared>) -> Result<(), Error> {
+/// Covers the whole bucket, so only the leader runs it.
+async fn expire_uploads(shared: Arc<Shared>, (): ()) -> Result<Next, Error> {
+    if shared.lease_of(Shard::LEADER).is_none() {
+        return Ok(Next::Done);
+    }
     let now = shared.retention.read().await?.trusted();
-    Ok(shared.bucket.expire_uploads(now).await?)
+    shared.bucket.expire_uploads(now).await?;
+    Ok(Next::After(UPLOAD_INTERVAL))
 }
 
 /// Files dropped by this time, in seconds since 1970, may be deleted. They stay as long as the bodies
@@ -120,6 +126,7 @@ impl SpaceJob for SpaceDeletion {
             return Ok(Next::Continue);
         };
         let (store, bucket) = (&*shared.store, &shared.bucket);
+        let _repair = RepairGuard::new(shared, lease, space);
         let deletion = delete_space(store, bucket, lease, &space, seconds_since_1970());
         // A large space takes too long for a pause to wait, and deletion can resume anywhere.
         let Some(result) = shared.pause.unless_paused(deletion).await else {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::list_space;
-use jobs::{Error, Next, Runner};
+use jobs::{Error, Job, Next, Runner};
 use minca_record::content_id::ContentId;
 use store::{Lease, StoreError};
 
@@ -15,12 +15,17 @@ use crate::shared::Shared;
 /// Changes trigger the job. The scan covers a write that succeeded but reported an error.
 const SCAN_INTERVAL: Duration = Duration::from_secs(300);
 
+/// How long a request that was sent before a lease ended may take to reach the bucket.
+const MAX_REQUEST_DELAY: Duration = Duration::from_secs(300);
+
 pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
     let (queue, job) = (
         &shared.queues.metadata,
         backup_job("metadata", &shared.config),
     );
     queue.spawn::<Metadata>(runner, shared, job, "metadata_scan", SCAN_INTERVAL);
+    let (job, queue) = (Job::new("metadata_repair"), &shared.queues.metadata_repair);
+    runner.spawn(job, queue, Arc::clone(shared), repair);
 }
 
 struct Metadata;
@@ -52,9 +57,51 @@ impl SpaceJob for Metadata {
         if shared.carrying.as_ref().is_some_and(|it| it.others_write()) {
             shared.queues.disconnect.trigger(Some(space));
         }
+        let _repair = RepairGuard::new(shared, lease, space);
         let write = Box::pin(list_space(&*shared.store, &shared.bucket, lease, &unlisted));
         let breaker = shared.queues.flush.breaker();
         breaker.call(&shared.bucket, write).await?;
         Ok(Next::Done)
+    }
+}
+
+/// Held while writing or deleting a space's record. That is the one object that successive owners
+/// overwrite, so a request that outlives its lease can undo the next owner's write.
+pub(super) struct RepairGuard<'a> {
+    shared: &'a Shared,
+    lease: Lease,
+    space: ContentId,
+}
+
+impl<'a> RepairGuard<'a> {
+    pub(super) fn new(shared: &'a Shared, lease: &Lease, space: ContentId) -> RepairGuard<'a> {
+        RepairGuard {
+            shared,
+            lease: *lease,
+            space,
+        }
+    }
+}
+
+impl Drop for RepairGuard<'_> {
+    fn drop(&mut self) {
+        if !self.shared.held.borrow().is_valid(&self.lease) {
+            for delay in [Duration::ZERO, MAX_REQUEST_DELAY] {
+                let queue = &self.shared.queues.metadata_repair;
+                queue.schedule((self.space, self.lease, delay), delay);
+            }
+        }
+    }
+}
+
+/// The delay is part of the key, so that the queue does not merge the two repairs of one write.
+pub(super) type Repair = (ContentId, Lease, Duration);
+
+/// Makes the current owner write the space's record again.
+async fn repair(shared: Arc<Shared>, (space, lease, _): Repair) -> Result<Next, Error> {
+    // The store marks the record as outdated even if the lease is fenced.
+    match shared.store.mark_listed(&lease, &space, 0).await {
+        Ok(()) | Err(StoreError::Fenced | StoreError::NotHeld) => Ok(Next::Done),
+        Err(error) => Err(error.into()),
     }
 }

@@ -49,6 +49,8 @@ pub(crate) struct Queues {
     expire: Queue<Shard>,
     compact: ScanQueue,
     scrub: ScanQueue,
+    metadata_repair: Queue<metadata::Repair>,
+    pub(crate) expire_uploads: Queue,
 }
 
 impl Queues {
@@ -65,10 +67,13 @@ impl Queues {
             expire: Queue::default(),
             compact: ScanQueue::default(),
             scrub: ScanQueue::default(),
+            metadata_repair: Queue::default(),
+            expire_uploads: Queue::default(),
         }
     }
 
-    fn scan(&self, shard: Shard) {
+    /// Finds the pending work of a shard whose lease was just acquired or resumed.
+    pub(crate) fn scan(&self, shard: Shard) {
         self.flush.scan(shard);
         self.metadata.scan(shard);
         self.restore.scan(shard);
@@ -129,18 +134,6 @@ impl Jobs {
         let is_flushed = flush_all(shared).await;
         self.backup.stop().await;
         is_flushed
-    }
-}
-
-/// Scans the owned shards now and whenever the leases change, until the lease manager ends. Jobs drop
-/// the work of a shard whose lease is lost or paused and rely on this to find it again.
-pub(crate) async fn scan_on_lease_change(shared: Arc<Shared>) {
-    let mut leases = shared.held.clone();
-    leases.mark_changed();
-    while leases.changed().await.is_ok() {
-        for shard in shared.shards() {
-            shared.queues.scan(shard);
-        }
     }
 }
 

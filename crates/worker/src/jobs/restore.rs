@@ -34,8 +34,8 @@ impl SpaceJob for Restore {
     async fn run(shared: &Arc<Shared>, _: &Lease, space: ContentId) -> Result<Next, Error> {
         let (done, restored) = oneshot::channel();
         let _ = shared.orders.send(Order::ReadBack { space, done }).await;
-        // The router closes its channel at shutdown.
-        match restored.await.is_ok() || shared.orders.is_closed() {
+        let is_closing = || shared.orders.is_closed() || shared.guard_for(&space).is_none();
+        match restored.await.is_ok() || is_closing() {
             true => Ok(Next::Done),
             false => Err("a space closed before it was restored; see the preceding errors".into()),
         }

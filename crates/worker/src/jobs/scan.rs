@@ -7,6 +7,7 @@ use minca_record::content_id::ContentId;
 use store::{Lease, Shard, StoreError};
 use tokio::time::Duration;
 
+use crate::shards::while_valid;
 use crate::shared::Shared;
 
 /// The spaces of a shard that need a job, most urgent first.
@@ -30,6 +31,7 @@ pub(super) trait SpaceJob: 'static {
         async move { Ok(Self::find(shared, lease, limit).await?.contains(&space)) }
     }
 
+    /// Cancelled when the lease ends or is paused.
     fn run(
         shared: &Arc<Shared>,
         lease: &Lease,
@@ -100,8 +102,13 @@ async fn run<J: SpaceJob>((shared, spaces): Context, space: ContentId) -> Result
     let Some(lease) = shared.lease_for(&space) else {
         return Ok(Next::Done);
     };
-    match J::is_needed(&shared, &lease, space, spaces.scan_limit()).await? {
-        true => J::run(&shared, &lease, space).await,
-        false => Ok(Next::Done),
+    if !J::is_needed(&shared, &lease, space, spaces.scan_limit()).await? {
+        return Ok(Next::Done);
     }
+    let run = while_valid(
+        &shared.held,
+        lease,
+        Box::pin(J::run(&shared, &lease, space)),
+    );
+    run.await.unwrap_or(Ok(Next::Done))
 }

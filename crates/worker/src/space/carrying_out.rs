@@ -14,10 +14,22 @@ use super::{Next, SpaceTask, connection_of, say};
 use crate::committer::failure_of;
 use crate::fair_queue::Submitter;
 use crate::hosting::{apply_passes_with_retry, may_change_passes};
+use crate::shards::until_valid;
 use crate::shared::Shared;
 use crate::verify::{Check, Outcomes, verify};
 
 impl SpaceTask {
+    /// Withholds the result while the lease is not valid. It may then contain a new owner's commits,
+    /// and this engine would not know which members that owner has removed.
+    fn start_read(&mut self, read: impl Future<Output = Event> + Send + 'static) {
+        let (leases, lease) = (self.shared.held.clone(), self.lease);
+        self.under_way
+            .push(Box::pin(read.then(move |event| async move {
+                until_valid(&leases, lease).await;
+                event
+            })));
+    }
+
     pub(super) async fn carry_out(&mut self, effect: Effect) -> Next {
         let shared = Arc::clone(&self.shared);
         let space = self.space;
@@ -78,32 +90,32 @@ impl SpaceTask {
                 job,
                 collections,
                 depth,
-            } => self.under_way.push(Box::pin(async move {
+            } => self.start_read(async move {
                 let runs = shared.store.runs(&space, &collections, depth).await;
                 Event::Runs {
                     job,
                     runs: runs.map_err(|error| failure_of(&error)),
                 }
-            })),
+            }),
             Effect::ReadItems {
                 job,
                 collection,
                 depth,
                 spans,
-            } => self.under_way.push(Box::pin(async move {
+            } => self.start_read(async move {
                 let items = shared.store.items(&space, &collection, depth, &spans).await;
                 Event::Items {
                     job,
                     items: items.map_err(|error| failure_of(&error)),
                 }
-            })),
+            }),
             Effect::ReadVersions {
                 job,
                 party,
                 peer,
                 ids,
                 max_bytes,
-            } => self.under_way.push(Box::pin(async move {
+            } => self.start_read(async move {
                 let from = Submitter {
                     lane: Lane::Bulk,
                     space,
@@ -112,7 +124,7 @@ impl SpaceTask {
                 };
                 let versions = read_in_turn(shared, from, ids, max_bytes).await;
                 Event::Versions { job, versions }
-            })),
+            }),
             Effect::ReadBytes { job } => self.under_way.push(Box::pin(async move {
                 let bytes = shared.store.bytes_taken(&space).await;
                 Event::Bytes {
@@ -134,8 +146,9 @@ impl SpaceTask {
             }
             Effect::File(effect) => {
                 let event = self.filing.carry_out(&shared, (space, lease), effect);
-                let event = event.map(|event| event.map(Event::File).boxed());
-                self.under_way.extend(event);
+                if let Some(event) = event {
+                    self.start_read(event.map(Event::File));
+                }
             }
             Effect::Send { peer, message } => {
                 say(

@@ -277,6 +277,10 @@ impl SpaceTask {
             let wake = self.wake_at().map_or(look, |at| at.min(look));
             let event = tokio::select! {
                 biased;
+                () = self.guard.closing() => {
+                    is_back = false;
+                    break;
+                }
                 Some(event) = self.under_way.next(), if !self.under_way.is_empty() => event,
                 news = self.from_bucket.next(&self.shared, self.space, self.lease) => match news {
                     News::Versions(versions) => Event::ReadBack { versions, bytes: 0 },
@@ -331,6 +335,9 @@ impl SpaceTask {
         }
         for input in waiting {
             match input {
+                Input::Join(Proven { connection, .. }) if !self.is_admitting() => {
+                    say(&self.to_front, ToFront::NotOwner { connection }).await;
+                }
                 Input::Join(Proven { connection, .. }) => {
                     say(&self.to_front, ToFront::Refused { connection, code }).await;
                 }

@@ -1,0 +1,249 @@
+//! Reconciles this worker's leases with the target assignment.
+//!
+//! Each round compares one snapshot of the cluster with the lease table, so the next round repairs a
+//! failed request or a lost reply. A handover drains a shard and removes its lease from the table;
+//! the following round releases it in the database.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use store::{ClusterSnapshot, Holder, Lease, Listener, Shard, StepKind, StoreError, Topic};
+use tokio::time::{Duration, Instant, sleep, timeout};
+
+use super::assignment::assign;
+use super::heartbeat::Heartbeat;
+use super::table::LeaseTable;
+use crate::outage::StoreLog;
+use crate::shared::Shared;
+
+/// Limits how many peers redial at once.
+const MAX_CONCURRENT_HANDOVERS: usize = 4;
+/// How long a handover waits for commits in flight.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The fallback for lost notifications.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Replaces [`POLL_INTERVAL`] while shards are moving.
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Added to a lease's remaining time, which the database rounds.
+const EXPIRY_MARGIN: Duration = Duration::from_millis(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Longer than the default lease, in case the successor has crashed.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
+/// A stopping worker gives up after failing to reach the database for this long.
+const LEAVE_RETRY_PERIOD: Duration = Duration::from_secs(2);
+
+pub(super) struct Balancer {
+    shared: Arc<Shared>,
+    log: Arc<StoreLog>,
+    table: Arc<LeaseTable>,
+    heartbeat: Arc<Heartbeat>,
+    id: Holder,
+    listener: Listener,
+    /// The workers that shards were assigned to in the last round. Expired ones come first, which
+    /// reserves the leader lease for them during the grace period.
+    members: Vec<Holder>,
+    handovers: FuturesUnordered<BoxFuture<'static, ()>>,
+    is_leaving: bool,
+}
+
+/// The result of one round.
+pub(super) struct Round {
+    /// Every shard has an owner, and this worker has none to hand over.
+    is_settled: bool,
+    next_in: Duration,
+}
+
+impl Balancer {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        log: Arc<StoreLog>,
+        table: Arc<LeaseTable>,
+        heartbeat: Arc<Heartbeat>,
+        id: Holder,
+    ) -> Balancer {
+        Balancer {
+            listener: shared.store.listen(Topic::Cluster, POLL_INTERVAL),
+            shared,
+            log,
+            table,
+            heartbeat,
+            id,
+            members: Vec::new(),
+            handovers: FuturesUnordered::new(),
+            is_leaving: false,
+        }
+    }
+
+    /// Cancel-safe.
+    pub(super) async fn run(&mut self) -> Infallible {
+        loop {
+            let round = self.timed_round().await;
+            self.wait(round).await;
+        }
+    }
+
+    /// Marks this worker as draining and hands its shards over. Without a successor it keeps them and
+    /// also acquires the free ones, so that its final flush covers the shards it released to a worker
+    /// that then stopped too. Returns whether every shard has an owner.
+    pub(super) async fn leave(&mut self) -> bool {
+        self.is_leaving = true;
+        let rounds = async {
+            let mut last_success = Instant::now();
+            loop {
+                let round = self.timed_round().await;
+                match &round {
+                    Some(round) if round.is_settled => return true,
+                    Some(_) => last_success = Instant::now(),
+                    None if last_success.elapsed() > LEAVE_RETRY_PERIOD => return false,
+                    None => {}
+                }
+                self.wait(round).await;
+            }
+        };
+        timeout(LEAVE_TIMEOUT, rounds).await.unwrap_or(false)
+    }
+
+    /// `None` after a failure, which the store's wrapper logs.
+    async fn timed_round(&mut self) -> Option<Round> {
+        let (log, limit) = (Arc::clone(&self.log), self.shared.config.lease / 3);
+        log.within(StepKind::Lease, limit, self.round()).await.ok()
+    }
+
+    async fn wait(&mut self, round: Option<Round>) {
+        tokio::select! {
+            Some(()) = self.handovers.next() => {}
+            () = self.listener.changed() => {}
+            () = sleep(round.map_or(RETRY_INTERVAL, |it| it.next_in)) => {}
+        }
+        while self.handovers.next().now_or_never().flatten().is_some() {}
+    }
+
+    pub(super) async fn round(&mut self) -> Result<Round, StoreError> {
+        let store = Arc::clone(&self.shared.store);
+        let snapshot = store.cluster_snapshot().await?;
+        let unowned = snapshot.shards.iter().filter(|it| it.is_none()).count();
+        let gauge = &self.shared.metrics.unowned_shards;
+        gauge.set(unowned.try_into().unwrap_or(i64::MAX));
+        let unsettled = Round {
+            is_settled: false,
+            next_in: FAST_POLL_INTERVAL,
+        };
+        let Some(status) = snapshot.worker(self.id) else {
+            // The next heartbeat registers this worker again.
+            return Ok(unsettled);
+        };
+        if self.is_leaving && !status.is_draining {
+            store.set_draining(self.id, true).await?;
+            return Ok(unsettled);
+        }
+        self.update_members(&snapshot);
+        let plan = self.plan(&snapshot);
+        if !plan.release.is_empty() {
+            store.release_leases(&plan.release).await?;
+        }
+        if !plan.acquire.is_empty() {
+            let (sent, ttl) = (Instant::now(), self.shared.config.lease);
+            for lease in store.acquire_leases(self.id, &plan.acquire, ttl).await? {
+                self.table.insert(lease, sent);
+            }
+        }
+        let slots = MAX_CONCURRENT_HANDOVERS.saturating_sub(self.handovers.len());
+        for lease in plan.hand_over.into_iter().take(slots) {
+            self.begin_handover(lease);
+        }
+        if unowned > 0 || plan.is_moving || !self.handovers.is_empty() {
+            return Ok(unsettled);
+        }
+        // Expiry sends no notification.
+        let leases = snapshot.shards.iter().flatten().chain(&snapshot.leader);
+        let workers = snapshot.workers.iter().map(|it| it.expires_in);
+        let expiries = leases.map(|it| it.expires_in).chain(workers);
+        Ok(Round {
+            is_settled: true,
+            next_in: expiries.min().unwrap_or(POLL_INTERVAL) + EXPIRY_MARGIN,
+        })
+    }
+
+    /// After a database outage every registration has expired. The first worker to reconnect keeps
+    /// the others as members for a grace period instead of taking their shards.
+    fn update_members(&mut self, snapshot: &ClusterSnapshot) {
+        let keeps_expired = self.heartbeat.suspects_outage();
+        self.members
+            .retain(|id| keeps_expired && snapshot.worker(*id).is_none());
+        let active = snapshot.workers.iter().filter(|it| !it.is_draining);
+        self.members.extend(active.map(|it| it.info.id));
+    }
+
+    fn plan(&self, snapshot: &ClusterSnapshot) -> Plan {
+        let holder_of = |shard| snapshot.lease(shard).map(|it| it.lease.holder);
+        // The leader stays until it drains or expires.
+        let leader = holder_of(Shard::LEADER).filter(|id| self.members.contains(id));
+        let leader = leader.or(self.members.first().copied());
+        let shards = (0..)
+            .map(Shard)
+            .zip(assign(self.shared.store.shards(), &self.members));
+        // If all workers are draining, each keeps its leases and acquires any that are free.
+        let targets: Vec<(Shard, Holder)> = std::iter::once((Shard::LEADER, leader))
+            .chain(shards)
+            .map(|(shard, target)| (shard, target.unwrap_or(self.id)))
+            .collect();
+        // A worker that has not picked up its free shards gets no more: it may have crashed.
+        let free = targets
+            .iter()
+            .filter(|(shard, _)| holder_of(*shard).is_none());
+        let lagging: Vec<Holder> = free.map(|(_, target)| *target).collect();
+
+        let mut plan = Plan::default();
+        for (shard, target) in targets {
+            let is_wanted = target == self.id;
+            match (
+                self.table.get(shard),
+                snapshot.lease(shard).map(|it| it.lease),
+            ) {
+                (Some(entry), _) if !is_wanted => {
+                    plan.is_moving = true;
+                    if !entry.is_draining() && !lagging.contains(&target) {
+                        plan.hand_over.push(entry.lease);
+                    }
+                }
+                (Some(_), _) => {}
+                (None, Some(lease)) if lease.holder != self.id => {
+                    let is_worker = snapshot.worker(lease.holder).is_some();
+                    plan.is_moving |= is_wanted && is_worker && !self.members.is_empty();
+                }
+                // Free, drained, or acquired by a request whose reply was lost.
+                (None, unused) => {
+                    plan.is_moving |= is_wanted || unused.is_some();
+                    plan.release.extend(unused);
+                    plan.acquire.extend(is_wanted.then_some(shard));
+                }
+            }
+        }
+        plan
+    }
+
+    fn begin_handover(&mut self, lease: Lease) {
+        let (table, began) = (Arc::clone(&self.table), Instant::now());
+        let seconds = self.shared.metrics.handover_seconds.clone();
+        let drained = table.drain(lease.shard, DRAIN_TIMEOUT);
+        self.handovers.push(Box::pin(async move {
+            drained.await;
+            if table.remove(&lease, "released") && lease.shard != Shard::LEADER {
+                seconds.observe(began.elapsed().as_secs_f64());
+            }
+        }));
+    }
+}
+
+#[derive(Default)]
+struct Plan {
+    release: Vec<Lease>,
+    acquire: Vec<Shard>,
+    hand_over: Vec<Lease>,
+    /// Whether any lease is on its way to or from this worker.
+    is_moving: bool,
+}

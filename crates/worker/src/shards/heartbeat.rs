@@ -1,0 +1,118 @@
+//! Keeps the worker registered and its leases renewed, in one request every third of a lease.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::Mutex;
+use store::{StepKind, StoreError, WorkerInfo, WorkerLoad};
+use tokio::time::{Duration, Instant, sleep_until};
+
+use super::table::LeaseTable;
+use crate::outage::StoreLog;
+use crate::shared::Shared;
+
+/// Short, because paused spaces wait for the renewal.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Heartbeat {
+    shared: Arc<Shared>,
+    log: Arc<StoreLog>,
+    table: Arc<LeaseTable>,
+    worker: WorkerInfo,
+    history: Mutex<History>,
+}
+
+struct History {
+    /// When the last successful heartbeat was sent.
+    last_success: Instant,
+    /// When every other worker should have reconnected after an outage.
+    grace_until: Instant,
+}
+
+impl Heartbeat {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        log: Arc<StoreLog>,
+        table: Arc<LeaseTable>,
+        worker: WorkerInfo,
+    ) -> Heartbeat {
+        let now = Instant::now();
+        let history = Mutex::new(History {
+            last_success: now,
+            grace_until: now,
+        });
+        Heartbeat {
+            shared,
+            log,
+            table,
+            worker,
+            history,
+        }
+    }
+
+    pub(super) async fn run(&self) -> Infallible {
+        let interval = self.shared.config.lease / 3;
+        let mut next = self.history.lock().last_success + interval;
+        loop {
+            sleep_until(next).await;
+            next = Instant::now();
+            match self
+                .log
+                .within(StepKind::Lease, interval, self.send())
+                .await
+            {
+                Ok(()) => next += interval,
+                Err(_) => {
+                    self.table.pause_expiring(interval);
+                    next += interval.min(RETRY_INTERVAL);
+                }
+            }
+        }
+    }
+
+    /// Sends one heartbeat and applies the reply.
+    pub(super) async fn send(&self) -> Result<(), StoreError> {
+        let (sent, ttl, leases) = (Instant::now(), self.shared.config.lease, self.table.all());
+        let store = &self.shared.store;
+        let renewed = store
+            .heartbeat(&self.worker, self.load(), &leases, ttl)
+            .await?;
+        self.table.renew(&renewed, sent);
+        let missing = leases.iter().filter(|lease| !renewed.contains(lease));
+        let lost = missing.filter(|it| self.table.remove(it, "lost")).count();
+        let mut history = self.history.lock();
+        if lost > 0 {
+            // The other workers could reach the database, so they need no grace period.
+            tracing::warn!(
+                leases = lost,
+                "leases expired and were taken over by another process"
+            );
+        } else if sent > history.last_success + ttl / 2 {
+            history.grace_until = Instant::now() + ttl / 3 + RETRY_INTERVAL;
+        }
+        history.last_success = sent;
+        Ok(())
+    }
+
+    /// Whether a database outage, rather than a crash, may be why other workers have expired.
+    pub(super) fn suspects_outage(&self) -> bool {
+        let history = self.history.lock();
+        history.last_success.elapsed() > self.shared.config.lease / 2
+            || Instant::now() < history.grace_until
+    }
+
+    /// Whether the registration is unexpired by this process's clock.
+    pub(super) fn is_registered(&self) -> bool {
+        self.history.lock().last_success.elapsed() < self.shared.config.lease
+    }
+
+    fn load(&self) -> WorkerLoad {
+        let open_spaces = self.shared.metrics.spaces.with_label_values(&["open"]);
+        WorkerLoad {
+            open_spaces: open_spaces.get().unsigned_abs(),
+            connections: self.shared.connections.load(Ordering::Relaxed),
+            versions_committed: self.shared.committer.versions_committed(),
+        }
+    }
+}

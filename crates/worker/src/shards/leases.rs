@@ -1,0 +1,187 @@
+//! The worker's leases, as spaces, committers and jobs read them.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::task::Poll;
+
+use store::{Lease, Shard};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// A lease is *valid* until it expires by this process's clock. After that it is *paused*: nothing
+/// is read or written under it, but it resumes if it is renewed before another worker takes over.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Leases {
+    /// Includes [`Shard::LEADER`].
+    pub(super) entries: BTreeMap<Shard, Entry>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) lease: Lease,
+    /// When it was acquired or last resumed.
+    pub(super) valid_since: Instant,
+    /// Counted from before the request, so never later than the expiry in the database.
+    pub(super) valid_until: Instant,
+    /// Each of the shard's open spaces holds one receiver.
+    pub(super) phase: watch::Sender<Phase>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    Serving,
+    /// Spaces finish their commits and close.
+    Draining,
+    /// Spaces close at once.
+    Revoked,
+}
+
+impl Entry {
+    pub(super) fn is_valid(&self) -> bool {
+        Instant::now() < self.valid_until
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        *self.phase.borrow() != Phase::Serving
+    }
+}
+
+impl Leases {
+    /// The shard's lease, if it is valid.
+    pub(crate) fn lease_of(&self, shard: Shard) -> Option<Lease> {
+        let entry = self.entries.get(&shard)?;
+        entry.is_valid().then_some(entry.lease)
+    }
+
+    /// Whether this term's lease is valid.
+    pub(crate) fn is_valid(&self, lease: &Lease) -> bool {
+        self.lease_of(lease.shard) == Some(*lease)
+    }
+
+    /// Whether this term's lease is valid or paused.
+    pub(crate) fn has(&self, lease: &Lease) -> bool {
+        let entry = self.entries.get(&lease.shard);
+        entry.is_some_and(|entry| entry.lease == *lease)
+    }
+
+    /// The shards whose leases are valid.
+    pub(crate) fn shards(&self) -> impl Iterator<Item = Shard> + '_ {
+        let valid = self.shard_entries().filter(|entry| entry.is_valid());
+        valid.map(|entry| entry.lease.shard)
+    }
+
+    /// Whether any shard's lease is paused.
+    pub(crate) fn is_paused(&self) -> bool {
+        !self.shard_entries().all(Entry::is_valid)
+    }
+
+    /// Whether every shard's lease in `earlier` has been valid ever since.
+    pub(crate) fn is_uninterrupted_since(&self, earlier: &Leases) -> bool {
+        earlier.shard_entries().all(|before| {
+            let now = self.entries.get(&before.lease.shard);
+            now.is_some_and(|now| now.is_valid() && now.valid_since == before.valid_since)
+        })
+    }
+
+    /// A guard for opening a space, unless the shard is unowned, paused or draining.
+    pub(crate) fn guard(&self, shard: Shard) -> Option<ShardGuard> {
+        let entry = self.entries.get(&shard)?;
+        // Subscribe first, so that a concurrent handover either waits for the guard or prevents it.
+        let (lease, phase) = (entry.lease, entry.phase.subscribe());
+        (entry.is_valid() && !entry.is_draining()).then_some(ShardGuard { lease, phase })
+    }
+
+    fn shard_entries(&self) -> impl Iterator<Item = &Entry> {
+        let entries = self.entries.values();
+        entries.filter(|entry| entry.lease.shard != Shard::LEADER)
+    }
+}
+
+/// Held by an open space. A handover waits, up to a timeout, until the shard's guards are dropped.
+pub(crate) struct ShardGuard {
+    lease: Lease,
+    phase: watch::Receiver<Phase>,
+}
+
+impl ShardGuard {
+    pub(crate) fn lease(&self) -> Lease {
+        self.lease
+    }
+
+    /// Waits until the space must close.
+    pub(crate) async fn closing(&mut self) {
+        let _ = self.phase.wait_for(|it| *it != Phase::Serving).await;
+    }
+
+    /// Waits until the space must close without finishing its commits.
+    pub(crate) async fn revoked(&mut self) {
+        let _ = self.phase.wait_for(|it| *it == Phase::Revoked).await;
+    }
+}
+
+/// Waits while `lease` is paused, and forever if it has ended.
+pub(crate) async fn until_valid(leases: &watch::Receiver<Leases>, lease: Lease) {
+    let mut leases = leases.clone();
+    if leases.wait_for(|it| it.is_valid(&lease)).await.is_err() {
+        std::future::pending().await
+    }
+}
+
+/// Runs `work`, or cancels it and returns `None` once `lease` is not valid.
+///
+/// The clock is checked before every poll: a process that was frozen in the middle of a job must not
+/// send the job's next request to the bucket, which cannot fence it.
+pub(crate) async fn while_valid<T>(
+    leases: &watch::Receiver<Leases>,
+    lease: Lease,
+    mut work: impl Future<Output = T> + Unpin,
+) -> Option<T> {
+    let checked = poll_fn(|context| {
+        if !leases.borrow().is_valid(&lease) {
+            return Poll::Ready(None);
+        }
+        std::pin::Pin::new(&mut work).poll(context).map(Some)
+    });
+    let mut changes = leases.clone();
+    tokio::select! {
+        output = checked => output,
+        _ = changes.wait_for(|it| !it.is_valid(&lease)) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use store::Holder;
+    use tokio::time::{Duration, advance, sleep};
+
+    use super::*;
+
+    /// The state just after SIGCONT: time has passed, but the heartbeat has not run yet.
+    #[tokio::test(start_paused = true)]
+    async fn expiry_by_the_clock_alone_stops_admissions_reads_and_jobs() {
+        let (shard, holder, ttl) = (Shard(0), Holder([1; 16]), Duration::from_secs(15));
+        let lease = Lease {
+            shard,
+            holder,
+            term: 1,
+        };
+        let entry = Entry {
+            lease,
+            valid_since: Instant::now(),
+            valid_until: Instant::now() + ttl,
+            phase: watch::Sender::new(Phase::Serving),
+        };
+        let entries = BTreeMap::from([(shard, entry)]);
+        let (_table, leases) = watch::channel(Leases { entries });
+        let mut job = while_valid(&leases, lease, sleep(ttl / 2).boxed()).boxed();
+        assert_eq!((&mut job).now_or_never(), None);
+        assert!(leases.borrow().guard(shard).is_some());
+        assert!(until_valid(&leases, lease).now_or_never().is_some());
+
+        advance(ttl).await;
+        assert_eq!(job.await, None);
+        assert!(leases.borrow().guard(shard).is_none());
+        assert!(until_valid(&leases, lease).now_or_never().is_none());
+    }
+}

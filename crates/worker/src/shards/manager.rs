@@ -1,0 +1,137 @@
+//! The lease manager's task, from registration to deregistration.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use store::{Holder, LeaderLease, StepKind, StoreError, WorkerInfo};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Duration, timeout};
+
+use super::balancer::Balancer;
+use super::heartbeat::Heartbeat;
+use super::leases::Leases;
+use super::table::LeaseTable;
+use crate::jobs::Jobs;
+use crate::outage::StoreLog;
+use crate::shared::Shared;
+
+/// Bounds each step of a shutdown that waits for the database.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A handle to the task. Dropping it releases the leases without a handover or flush.
+pub(crate) struct LeaseManager {
+    stop: mpsc::Sender<(Jobs, oneshot::Sender<bool>)>,
+    heartbeat: Arc<Heartbeat>,
+    table: Arc<LeaseTable>,
+}
+
+impl LeaseManager {
+    /// Registers the worker as `id` and acquires those of its shards that are free. `leases` is the
+    /// sender of `shared.held`.
+    ///
+    /// # Errors
+    /// The store's.
+    pub(crate) async fn start(
+        shared: Arc<Shared>,
+        log: Arc<StoreLog>,
+        id: Holder,
+        leases: watch::Sender<Leases>,
+    ) -> Result<LeaseManager, StoreError> {
+        let worker = WorkerInfo {
+            id,
+            name: shared.config.name.clone(),
+            address: shared.config.link_address.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        };
+        let table = Arc::new(LeaseTable::new(shared.clone(), leases));
+        let heartbeat = Heartbeat::new(shared.clone(), log.clone(), table.clone(), worker);
+        let heartbeat = Arc::new(heartbeat);
+        let mut balancer = Balancer::new(
+            shared.clone(),
+            log.clone(),
+            table.clone(),
+            heartbeat.clone(),
+            id,
+        );
+        heartbeat.send().await?;
+        if let Err(error) = balancer.round().await {
+            deregister(&shared, &log, &table, id).await;
+            return Err(error);
+        }
+        let (stop, mut stop_requests) = mpsc::channel(1);
+        let manager = LeaseManager {
+            stop,
+            heartbeat: heartbeat.clone(),
+            table: table.clone(),
+        };
+        tokio::spawn(async move {
+            let serve = async {
+                let (jobs, reply) = tokio::select! {
+                    never = balancer.run() => match never {},
+                    request = stop_requests.recv() => request?,
+                };
+                let is_settled = balancer.leave().await;
+                if !is_settled {
+                    tracing::warn!(
+                        "the handover did not finish; check the database and the other workers"
+                    );
+                }
+                close_spaces(&shared, &table).await;
+                Some((reply, jobs.stop(&shared).await && is_settled))
+            };
+            let stopped = tokio::select! {
+                never = heartbeat.run() => match never {},
+                stopped = serve => stopped,
+            };
+            deregister(&shared, &log, &table, id).await;
+            // The caller may reopen the store as soon as it has the reply.
+            drop((balancer, heartbeat, table, shared));
+            if let Some((reply, is_clean)) = stopped {
+                let _ = reply.send(is_clean);
+            }
+        });
+        Ok(manager)
+    }
+
+    /// See [`crate::Worker::stop`].
+    pub(crate) async fn stop(&self, jobs: Jobs) -> bool {
+        let (reply, is_clean) = oneshot::channel();
+        let _ = self.stop.send((jobs, reply)).await;
+        is_clean.await.unwrap_or(false)
+    }
+
+    pub(crate) fn leadership(&self) -> watch::Receiver<Option<LeaderLease>> {
+        self.table.leadership()
+    }
+
+    pub(crate) fn is_registered(&self) -> bool {
+        self.heartbeat.is_registered()
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.stop.is_closed()
+    }
+}
+
+/// Drains all remaining shards, so that nothing is acknowledged after the final flush.
+async fn close_spaces(shared: &Shared, table: &LeaseTable) {
+    let leases = table.all();
+    join_all(leases.iter().map(|it| table.drain(it.shard, STEP_TIMEOUT))).await;
+    let shards = shared.shards().into_iter();
+    let commits = join_all(shards.map(|shard| shared.committer.settle(shard)));
+    let _ = timeout(STEP_TIMEOUT, commits).await;
+}
+
+async fn deregister(shared: &Shared, log: &StoreLog, table: &LeaseTable, id: Holder) {
+    let leases = table.all();
+    for lease in &leases {
+        table.remove(lease, "released");
+    }
+    let requests = async {
+        shared.store.release_leases(&leases).await?;
+        shared.store.deregister(id).await
+    };
+    if let Err(error) = log.within(StepKind::Lease, STEP_TIMEOUT, requests).await {
+        tracing::warn!(%error, "could not deregister the worker; its leases will expire");
+    }
+}

@@ -1,0 +1,15 @@
+//! Shard ownership: which shards this worker should own, and its leases on them.
+//!
+//! `heartbeat` renews the leases and `balancer` acquires and releases them. They run concurrently
+//! and share only the lease table, so a slow handover never delays a renewal. Safety depends on
+//! neither: the store checks the lease's term in every write.
+
+mod assignment;
+mod balancer;
+mod heartbeat;
+mod leases;
+mod manager;
+mod table;
+
+pub(crate) use leases::{Leases, ShardGuard, until_valid, while_valid};
+pub(crate) use manager::LeaseManager;
