@@ -1,7 +1,6 @@
-//! Group commit: what comes in while a commit is landing lands with the next.
+//! Group commit: batches that arrive during a commit share the next transaction.
 //!
-//! One transaction is under one lease, so each shard has a task of its own; a few of
-//! them commit at once.
+//! A transaction is fenced by one lease, so each shard has its own task.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,54 +14,54 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use crate::jobs::FlushQueue;
 use crate::shards::Leases;
 
-/// Batches of a shard that may wait for a commit. An engine has at most one.
-const BATCHES_WAITING: usize = 1_024;
-/// Batches that one transaction may take, so that it ends.
+/// Queued batches per shard. An engine has at most one.
+const QUEUE_CAPACITY: usize = 1_024;
+/// Bounds the duration of a transaction.
 const BATCHES_PER_COMMIT: usize = 64;
 
-/// Hands batches to the tasks that commit them.
+/// A handle to the commit tasks.
 #[derive(Clone, Debug)]
 pub(crate) struct Committer {
-    /// By the shard's number.
-    shards: Vec<mpsc::Sender<Order>>,
+    /// Indexed by shard number.
+    shards: Vec<mpsc::Sender<Command>>,
     versions: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
-enum Order {
+enum Command {
     Commit {
-        /// What the batch's space was opened under.
+        /// The lease under which the space was opened.
         lease: Lease,
         batch: SpaceBatch,
         done: oneshot::Sender<Result<(), StoreFailure>>,
     },
-    /// Say when everything before it has been answered.
+    /// Replies once all earlier commands have completed.
     Settle { done: oneshot::Sender<()> },
 }
 
 impl Committer {
-    /// Starts the tasks, one a shard of the store; `at_once` of them commit at a time.
-    /// They end when the last handle is gone and everything handed to them is answered.
+    /// Starts one task per shard, of which `concurrency` commit at a time. They end once all handles
+    /// are dropped and their queues are empty.
     pub(crate) fn start(
         store: &Arc<dyn Store>,
-        held: &watch::Receiver<Leases>,
-        due: &Arc<FlushQueue>,
-        at_once: usize,
+        leases: &watch::Receiver<Leases>,
+        flush_queue: &Arc<FlushQueue>,
+        concurrency: usize,
     ) -> Committer {
-        let turns = Arc::new(Semaphore::new(at_once.max(1)));
+        let permits = Arc::new(Semaphore::new(concurrency.max(1)));
         let versions = Arc::default();
         let start = |shard| {
-            let (orders, waiting) = mpsc::channel(BATCHES_WAITING);
+            let (commands, waiting) = mpsc::channel(QUEUE_CAPACITY);
             let task = Task {
                 store: Arc::clone(store),
                 shard: Shard(shard),
-                held: held.clone(),
-                due: Arc::clone(due),
-                turns: Arc::clone(&turns),
+                leases: leases.clone(),
+                flush_queue: Arc::clone(flush_queue),
+                permits: Arc::clone(&permits),
                 versions: Arc::clone(&versions),
             };
             tokio::spawn(task.run(waiting));
-            orders
+            commands
         };
         let shards = (0..store.shards()).map(start).collect();
         Committer { shards, versions }
@@ -73,12 +72,11 @@ impl Committer {
         self.shards.iter().any(mpsc::Sender::is_closed)
     }
 
-    /// Waits until every batch of a shard handed over so far has landed or failed. A
-    /// space is opened only after that: what an earlier task of it left here would
-    /// change what was just read.
+    /// Waits for the shard's queued batches. A space is opened only after this, because a batch from
+    /// its previous task would invalidate the state just loaded.
     pub(crate) async fn settle(&self, shard: Shard) -> Result<(), StoreFailure> {
         let (done, settled) = oneshot::channel();
-        self.hand_over(shard, Order::Settle { done }).await?;
+        self.submit(shard, Command::Settle { done }).await?;
         settled.await.map_err(|_| StoreFailure::Lost)
     }
 
@@ -87,17 +85,15 @@ impl Committer {
         self.versions.load(Ordering::Relaxed)
     }
 
-    async fn hand_over(&self, shard: Shard, order: Order) -> Result<(), StoreFailure> {
-        let place = usize::try_from(shard.0).unwrap_or(usize::MAX);
-        let orders = self.shards.get(place).ok_or(StoreFailure::Lost)?;
-        let sent = orders.send(order).await;
+    async fn submit(&self, shard: Shard, command: Command) -> Result<(), StoreFailure> {
+        let index = usize::try_from(shard.0).unwrap_or(usize::MAX);
+        let commands = self.shards.get(index).ok_or(StoreFailure::Lost)?;
+        let sent = commands.send(command).await;
         sent.map_err(|_| StoreFailure::Lost)
     }
 
-    /// Commits a batch of a space that was opened under `lease`, together with whatever
-    /// else is waiting in its shard. [`StoreFailure::Lost`] where that lease is not the
-    /// one held any more: another may have written meanwhile what the engine doesn't know;
-    /// [`StoreFailure::Unavailable`] while it is paused.
+    /// Commits a batch of a space that was opened under `lease`. Fails with [`StoreFailure::Lost`] if
+    /// the lease has ended, and with [`StoreFailure::Unavailable`] while it is paused.
     pub(crate) async fn commit(
         &self,
         lease: Lease,
@@ -105,12 +101,12 @@ impl Committer {
         batch: Arc<Batch>,
     ) -> Result<(), StoreFailure> {
         let (done, outcome) = oneshot::channel();
-        let order = Order::Commit {
+        let command = Command::Commit {
             lease,
             batch: SpaceBatch { space, batch },
             done,
         };
-        self.hand_over(lease.shard, order).await?;
+        self.submit(lease.shard, command).await?;
         outcome.await.map_err(|_| StoreFailure::Lost)?
     }
 }
@@ -119,67 +115,66 @@ impl Committer {
 struct Task {
     store: Arc<dyn Store>,
     shard: Shard,
-    held: watch::Receiver<Leases>,
-    due: Arc<FlushQueue>,
-    /// A permit for each commit that may be landing.
-    turns: Arc<Semaphore>,
+    leases: watch::Receiver<Leases>,
+    flush_queue: Arc<FlushQueue>,
+    /// Limits concurrent commits across shards.
+    permits: Arc<Semaphore>,
     versions: Arc<AtomicU64>,
 }
 
 impl Task {
-    async fn run(self, mut waiting: mpsc::Receiver<Order>) {
+    async fn run(self, mut waiting: mpsc::Receiver<Command>) {
         let mut group = Vec::new();
         while waiting.recv_many(&mut group, BATCHES_PER_COMMIT).await > 0 {
             // Never closed.
-            let turn = self.turns.acquire().await;
-            // What came while other shards had their turn lands with these.
+            let permit = self.permits.acquire().await;
+            // Include the batches that arrived while waiting for the permit.
             while group.len() < BATCHES_PER_COMMIT
-                && let Ok(order) = waiting.try_recv()
+                && let Ok(command) = waiting.try_recv()
             {
-                group.push(order);
+                group.push(command);
             }
             let mut batches = Vec::new();
             let mut committed = Vec::new();
             let mut settled = Vec::new();
-            let held = self.held.borrow().lease_of(self.shard);
-            for order in group.drain(..) {
-                match order {
-                    Order::Commit { lease, batch, done } if held == Some(lease) => {
+            let current = self.leases.borrow().lease_of(self.shard);
+            for command in group.drain(..) {
+                match command {
+                    Command::Commit { lease, batch, done } if current == Some(lease) => {
                         batches.push(batch);
                         committed.push(done);
                     }
-                    Order::Commit { lease, done, .. } => {
-                        let is_paused = self.held.borrow().has(&lease);
+                    Command::Commit { lease, done, .. } => {
+                        let is_paused = self.leases.borrow().has(&lease);
                         let _ = done.send(Err(match is_paused {
                             true => StoreFailure::Unavailable,
                             false => StoreFailure::Lost,
                         }));
                     }
-                    Order::Settle { done } => settled.push(done),
+                    Command::Settle { done } => settled.push(done),
                 }
             }
-            if let Some(lease) = held {
+            if let Some(lease) = current {
                 let outcomes = self.commit(lease, &batches).await;
                 for (done, outcome) in committed.into_iter().zip(outcomes) {
-                    // An engine that was dropped meanwhile reads what is stored when it
-                    // opens again.
+                    // A dropped engine reloads its state when the space reopens.
                     let _ = done.send(outcome);
                 }
             }
-            drop(turn);
+            drop(permit);
             for done in settled {
                 let _ = done.send(());
             }
         }
     }
 
-    /// Commits and notes what the bucket lacks, whether or not anyone waits for it any more.
+    /// Commits and schedules the flush, even if the submitting spaces have closed.
     async fn commit(&self, lease: Lease, batches: &[SpaceBatch]) -> Vec<Result<(), StoreFailure>> {
         if batches.is_empty() {
             return Vec::new();
         }
         let (store, to_commit) = (Arc::clone(&self.store), batches.to_vec());
-        // In a task of its own: one commit that panics must not end all others.
+        // Spawned, so that a panic does not end the shard's task.
         let outcome = tokio::spawn(async move { store.commit(&lease, &to_commit).await })
             .await
             .unwrap_or_else(|error| {
@@ -192,20 +187,22 @@ impl Task {
                     if outcome.is_ok() {
                         let count = batch.batch.keep.len() as u64;
                         self.versions.fetch_add(count, Ordering::Relaxed);
-                        self.due.committed(batch.space, bytes_of(&batch.batch));
+                        self.flush_queue
+                            .committed(batch.space, bytes_of(&batch.batch));
                     }
                 }
                 outcomes
                     .into_iter()
-                    .map(|one| one.map_err(of_batch))
+                    .map(|one| one.map_err(failure_of_batch))
                     .collect()
             }
             Err(error) => {
                 let failure = failure_of(&error);
                 if failure == StoreFailure::Unavailable {
-                    // It may have landed all the same. To look for nothing costs little.
+                    // The commit may have succeeded, and an empty flush is cheap.
                     for batch in batches {
-                        self.due.committed(batch.space, bytes_of(&batch.batch));
+                        self.flush_queue
+                            .committed(batch.space, bytes_of(&batch.batch));
                     }
                 }
                 vec![Err(failure); batches.len()]
@@ -214,7 +211,7 @@ impl Task {
     }
 }
 
-/// Bytes a batch brings that the bucket lacks.
+/// The bytes that a batch adds to the flush backlog.
 fn bytes_of(batch: &Batch) -> u64 {
     let kept = batch.keep.iter();
     let kept = kept.filter(|row| !batch.in_bucket.contains(&row.id));
@@ -223,7 +220,7 @@ fn bytes_of(batch: &Batch) -> u64 {
     kept + filled as u64
 }
 
-fn of_batch(error: BatchError) -> StoreFailure {
+fn failure_of_batch(error: BatchError) -> StoreFailure {
     match error {
         BatchError::NotHeld => StoreFailure::Lost,
         BatchError::DoesNotFit(what) => {
@@ -233,7 +230,7 @@ fn of_batch(error: BatchError) -> StoreFailure {
     }
 }
 
-/// What a store's error means to an engine.
+/// Translates a store error for the engine.
 pub(crate) fn failure_of(error: &StoreError) -> StoreFailure {
     match error {
         StoreError::Fenced | StoreError::NotHeld | StoreError::Deleting => StoreFailure::Lost,

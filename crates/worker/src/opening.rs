@@ -1,4 +1,4 @@
-//! Opening a space: room for it, what the store has of it, and the engine over that.
+//! Opens a space: reserves memory, loads its state and starts its engine.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,24 +25,22 @@ use crate::memory::Share;
 use crate::shared::Shared;
 use crate::space::{Input, SpaceTask};
 
-/// Waits for someone to come, opens the space and runs it. Where it can't be opened
-/// whoever waits is refused. Ends when nobody needs the space; whoever comes in the
-/// last moment is in the receiver.
+/// Waits for a peer, opens the space and runs it until it closes. Returns the receiver, which may
+/// contain a late join.
 pub(crate) async fn open_and_run(
     shared: Arc<Shared>,
     space: ContentId,
     inputs: mpsc::Receiver<Input>,
     to_front: LinkSender<ToFront>,
 ) -> mpsc::Receiver<Input> {
-    // Each boxed for itself: else a space that runs keeps the room that opening it took.
+    // Boxed separately, so that a running space does not retain the opening future's memory.
     match Box::pin(begin(shared, space, inputs, to_front)).await {
         Ok(running) => running.await,
         Err(inputs) => inputs,
     }
 }
 
-/// Opens a space for whoever comes and gives what runs it; or the inputs back, where nobody
-/// needs it.
+/// Returns the future that runs the opened space, or the receiver if no peer needs the space.
 async fn begin(
     shared: Arc<Shared>,
     space: ContentId,
@@ -68,10 +66,10 @@ async fn begin(
         let limit = shared.config.wait_for_memory;
         let wait = tokio::select! {
             wait = lobby.wait_for(&mut share, &mut inputs, limit) => wait,
-            () = guard.closing() => Wait::ShardClosing,
+            () = guard.closing() => MemoryWait::ShardClosing,
         };
         let rejection = match wait {
-            Wait::IsOver => {
+            MemoryWait::Granted => {
                 // Registered before the first read, so that the task learns of every later change.
                 let registration = shared.open_spaces.opens(space);
                 let opened = tokio::select! {
@@ -80,7 +78,7 @@ async fn begin(
                 };
                 match opened {
                     Ok(opened) => {
-                        let while_open = (registration, CountedOpen::new(&shared));
+                        let while_open = (registration, OpenGauge::new(&shared));
                         let task =
                             SpaceTask::new(shared, space, guard, opened, share, inputs, to_front);
                         let running = task.run(lobby.joining).map(move |inputs| {
@@ -92,13 +90,13 @@ async fn begin(
                     Err(rejection) => rejection,
                 }
             }
-            Wait::TookTooLong => {
+            MemoryWait::TimedOut => {
                 share.freed("refused");
                 Close::TryAgainLater.into()
             }
-            Wait::ShardClosing => Rejection::NotOwner,
-            Wait::IsInVain => continue,
-            Wait::HostStops => return Err(inputs),
+            MemoryWait::ShardClosing => Rejection::NotOwner,
+            MemoryWait::Abandoned => continue,
+            MemoryWait::LinkDown => return Err(inputs),
         };
         lobby.reject(rejection, &to_front).await;
     }
@@ -129,20 +127,20 @@ impl From<StoreError> for Rejection {
     }
 }
 
-/// Who wants to join a space that isn't open yet.
+/// The joins and restore requests that wait for a space to open.
 #[derive(Default)]
 struct Lobby {
     joining: VecDeque<Input>,
 }
 
 /// How waiting for memory ended.
-enum Wait {
-    IsOver,
-    TookTooLong,
-    /// Whoever waited is gone.
-    IsInVain,
+enum MemoryWait {
+    Granted,
+    TimedOut,
+    /// All waiting peers have disconnected.
+    Abandoned,
     ShardClosing,
-    HostStops,
+    LinkDown,
 }
 
 impl Lobby {
@@ -169,74 +167,74 @@ impl Lobby {
     fn take(&mut self, input: Input) {
         match input {
             join @ (Input::Join(_) | Input::ReadBack { .. }) => self.joining.push_back(join),
-            // What a join is judged by is read when the space is opened.
+            // The hosting state is loaded when the space opens.
             Input::LetGo { done, .. } => {
                 let _ = done.send(());
             }
             Input::Leave { connection } => self.joining.retain(
                 |input| !matches!(input, Input::Join(proven) if proven.connection == connection),
             ),
-            // Of connections that were let go.
+            // From connections that are already closed.
             Input::Message { .. } | Input::Barrier(..) | Input::Room { .. } => {}
         }
     }
 
-    /// Waits until there is memory for the space, as long as anybody wants in.
+    /// Waits for memory while the lobby is not empty, for at most `limit`.
     async fn wait_for(
         &mut self,
         share: &mut Share,
         inputs: &mut mpsc::Receiver<Input>,
-        most: Duration,
-    ) -> Wait {
-        let too_long = tokio::time::sleep(most);
-        tokio::pin!(too_long);
+        limit: Duration,
+    ) -> MemoryWait {
+        let deadline = tokio::time::sleep(limit);
+        tokio::pin!(deadline);
         while !self.is_empty() {
             tokio::select! {
                 biased;
-                () = share.is_there() => return Wait::IsOver,
+                () = share.is_there() => return MemoryWait::Granted,
                 input = inputs.recv() => match input {
                     Some(input) => self.take(input),
-                    None => return Wait::HostStops,
+                    None => return MemoryWait::LinkDown,
                 },
-                () = &mut too_long => return Wait::TookTooLong,
+                () = &mut deadline => return MemoryWait::TimedOut,
             }
         }
-        Wait::IsInVain
+        MemoryWait::Abandoned
     }
 }
 
 /// Counts a space as open for as long as it lives.
-struct CountedOpen(IntGauge);
+struct OpenGauge(IntGauge);
 
-impl CountedOpen {
-    fn new(shared: &Shared) -> CountedOpen {
+impl OpenGauge {
+    fn new(shared: &Shared) -> OpenGauge {
         let open = shared.metrics.spaces.with_label_values(&["open"]);
         open.inc();
-        CountedOpen(open)
+        OpenGauge(open)
     }
 }
 
-impl Drop for CountedOpen {
+impl Drop for OpenGauge {
     fn drop(&mut self) {
         self.0.dec();
     }
 }
 
-/// What a space's task begins with.
+/// The initial state of a space's task.
 pub(crate) struct Opened {
     /// Count and sum of every collection with at least one version.
     pub(crate) sums: Vec<(String, Sums)>,
-    /// Who may write what, by the access versions stored.
+    /// Write permissions according to the stored access versions.
     pub(crate) judge: Judge,
     /// The versions that wait for a dependency.
     pub(crate) waiting: Vec<WaitingRow>,
-    /// What readers of a private space prove.
+    /// The key that readers of a private space must prove.
     pub(crate) read_key: Option<Did>,
-    /// Whether it is yet to be read back from the bucket.
+    /// Whether the space needs a restore.
     pub(crate) is_lost: bool,
-    /// Whether files of it are to be fetched.
+    /// Whether files remain to be fetched.
     pub(crate) wants_files: bool,
-    /// What is taken in of it.
+    /// The ingest policy.
     pub(crate) terms: Terms,
 }
 
@@ -256,7 +254,7 @@ async fn open(shared: &Arc<Shared>, space: ContentId, lease: Lease) -> Result<Op
         tracing::error!("a space's stored constitution does not check out");
         Close::CouldNotOpen
     })?;
-    // Replaying a long history takes too long for a thread that serves.
+    // Replaying a long history would block the runtime.
     let access = opened.access;
     let judge = tokio::task::spawn_blocking(move || Judge::open(constitution, &access));
     let judge = judge.await.map_err(|error| {

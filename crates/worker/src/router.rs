@@ -1,5 +1,5 @@
-//! The task that hears the link: it knows which connection is in which space,
-//! and has spaces opened and closed. It never waits for any of them.
+//! Routes link messages to connections, and starts and reaps the tasks of spaces. It never waits
+//! for either.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,33 +19,31 @@ use crate::parser::Parser;
 use crate::shared::Shared;
 use crate::space::{self, Input, LetGo};
 
-/// What the rest of the process asks of the router.
+/// A command for the router.
 #[derive(Debug)]
 pub(crate) enum Order {
-    /// Let go of those in a space, because it is held no more or its read key changed.
+    /// Disconnects peers because their space's hosting state or read key changed.
     LetGo {
         space: ContentId,
         who: LetGo,
         done: oneshot::Sender<()>,
     },
-    /// Have a space opened though nobody comes: to be read back from the bucket, or to have its history
-    /// say the read key. `done` is dropped where that failed.
+    /// Opens a space without a peer, to restore it or to derive its read key from its history.
+    /// `done` is dropped on failure.
     ReadBack {
         space: ContentId,
         done: oneshot::Sender<()>,
     },
 }
 
-/// A space's task that ended, with its receiver: it may hold a peer that came in
-/// the last moment.
+/// A finished task's space and receiver, which may contain a late join.
 type EndedTask = (ContentId, mpsc::Receiver<Input>);
 
 /// See the module's documentation.
 pub(crate) struct Router {
     shared: Arc<Shared>,
     to_front: LinkSender<ToFront>,
-    /// Spaces with a task. One stays here until its task has ended, so that there are
-    /// never two of one space.
+    /// An entry stays until its task has ended, so a space never has two tasks.
     spaces: HashMap<ContentId, mpsc::Sender<Input>>,
     tasks: JoinSet<EndedTask>,
     connections: HashMap<ConnectionId, Connection>,
@@ -77,11 +75,11 @@ impl Router {
         loop {
             tokio::select! {
                 message = from_front.recv() => match message {
-                    Some(message) => self.heard(message),
+                    Some(message) => self.handle_message(message),
                     None => break,
                 },
-                Some(order) = orders.recv() => self.ordered(order),
-                Some(ended) = self.tasks.join_next(), if !self.tasks.is_empty() => self.ended(ended),
+                Some(order) = orders.recv() => self.handle_command(order),
+                Some(ended) = self.tasks.join_next(), if !self.tasks.is_empty() => self.reap(ended),
             }
             let count = self.connections.len() as u64;
             self.shared.connections.store(count, Ordering::Relaxed);
@@ -92,7 +90,7 @@ impl Router {
         while self.tasks.join_next().await.is_some() {}
     }
 
-    fn heard(&mut self, message: ToWorker) {
+    fn handle_message(&mut self, message: ToWorker) {
         match message {
             ToWorker::Lookup { request, space } => {
                 let (shared, to_front) = (Arc::clone(&self.shared), self.to_front.clone());
@@ -159,7 +157,7 @@ impl Router {
         tokio::spawn(async move { to_front.send(message).await });
     }
 
-    fn ordered(&mut self, order: Order) {
+    fn handle_command(&mut self, order: Order) {
         let (space, who, done) = match order {
             Order::LetGo { space, who, done } => (space, who, done),
             Order::ReadBack { space, done } => {
@@ -202,12 +200,10 @@ impl Router {
         });
     }
 
-    /// A space's task ended: it is forgotten, unless a connection still has its channel
-    /// and may yet say something over it.
-    fn ended(&mut self, ended: Result<EndedTask, tokio::task::JoinError>) {
+    /// Removes a finished task, or restarts it if a connection can still send to it.
+    fn reap(&mut self, ended: Result<EndedTask, tokio::task::JoinError>) {
         let Ok((space, inputs)) = ended else {
-            // Its channel is closed, so its connections close and whoever comes next
-            // finds the space opened anew.
+            // The closed channel closes its connections. The next peer reopens the space.
             tracing::error!("a space's task failed; its peers will dial again");
             self.spaces.retain(|_, task| !task.is_closed());
             return;

@@ -219,14 +219,14 @@ pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
 /// Finds pending versions that the queue does not track. A previous owner's are flushed at once:
 /// restarting their timer at every handover could postpone them indefinitely.
 async fn scan(shared: Arc<Shared>, shard: Shard) -> Result<Next, Error> {
-    if shared.lease_of(shard).is_none() {
+    let Some(lease) = shared.lease_of(shard) else {
         return Ok(Next::Done);
-    }
+    };
     let spaces = shared.store.spaces_to_segment(shard, usize::MAX).await?;
     let queue = &shared.queues.flush;
-    let is_first_scan = queue.state.lock().unscanned.remove(&shard);
+    let is_inherited = queue.state.lock().unscanned.remove(&shard) && lease.term > 1;
     for space in spaces {
-        match is_first_scan {
+        match is_inherited {
             true => queue.expedite(space),
             false => queue.committed(space, 0),
         }

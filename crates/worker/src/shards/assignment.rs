@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_join_or_leave_moves_less_than_twice_the_minimum_on_average() {
+    fn a_join_or_leave_moves_at_most_an_eighth_of_the_shards_needlessly_on_average() {
         const CLUSTERS: u128 = 30;
         for size in [2, 3, 4, 8, 16] {
             let mut moved = 0;
@@ -70,7 +70,10 @@ mod tests {
                 let (with, without) = (assign(64, &workers), assign(64, &workers[1..]));
                 moved += with.iter().zip(&without).filter(|(a, b)| a != b).count() as u128;
             }
-            assert!(moved < 2 * CLUSTERS * 64 / size, "{size} workers: {moved}");
+            assert!(
+                moved < CLUSTERS * (64 / size + 8),
+                "{size} workers: {moved}"
+            );
         }
     }
 

@@ -97,9 +97,9 @@ impl Balancer {
                 let round = self.timed_round().await;
                 match &round {
                     Some(round) if round.is_settled => return true,
-                    Some(_) => last_success = Instant::now(),
-                    None if last_success.elapsed() > LEAVE_RETRY_PERIOD => return false,
-                    None => {}
+                    Some(_) if self.heartbeat.is_registered() => last_success = Instant::now(),
+                    _ if last_success.elapsed() > LEAVE_RETRY_PERIOD => return false,
+                    _ => {}
                 }
                 self.wait(round).await;
             }

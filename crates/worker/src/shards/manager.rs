@@ -53,6 +53,8 @@ impl LeaseManager {
             heartbeat.clone(),
             id,
         );
+        // A restart within one process reuses the id, and may have failed to deregister.
+        shared.store.set_draining(id, false).await?;
         heartbeat.send().await?;
         if let Err(error) = balancer.round().await {
             deregister(&shared, &log, &table, id).await;

@@ -4,22 +4,35 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::support::Running;
-use link::{ConnectionId, ToFront};
+use bucket::{Bucket, Objects};
+use link::{ConnectionId, ReadPolicy, ToFront};
 use minca_record::constitution::Constitution;
-use minca_record::did::Did;
+use minca_record::content_id::ContentId;
 use minca_record::signing::SigningKey;
+use minca_sync::message::{Message, RequestId, write_want};
 use store::postgres::{PostgresOptions, migrate};
-use store::{Holder, Lease, NewSpace, PostgresStore, Shard, Store, TakeLease};
+use store::{ClusterSnapshot, Holder, Lease, PostgresStore, Shard, Store, WorkerInfo, WorkerLoad};
+use testkit::bad_vendor::{BadVendor, PutFault};
 use testkit::pen::{Draft, Pen, id_of, key, space};
 use testkit::postgres_server::Server;
+use testkit::postgres_server::proxy::Proxy;
 use testkit::{eventually, eventually_eq};
-use worker::{CarryError, WorkerConfig};
+use worker::WorkerConfig;
+
+use crate::support::{Running, objects, sync_of};
 
 const AN_HOUR: Duration = Duration::from_secs(3_600);
+const SHORT_LEASE: Duration = Duration::from_secs(3);
+/// How long a test watches for something that must not happen.
+const QUIET: Duration = Duration::from_millis(200);
 const SHARDS: u32 = 8;
-const FIRST: Holder = Holder([7; 16]);
-const SECOND: Holder = Holder([8; 16]);
+/// When worker 2 joins worker 1, this shard stays and [`MOVING`] moves.
+const STAYING: u32 = 0;
+const MOVING: u32 = 2;
+
+fn id(number: u8) -> Holder {
+    Holder([number; 16])
+}
 
 fn config(lease: Duration) -> WorkerConfig {
     WorkerConfig {
@@ -29,238 +42,405 @@ fn config(lease: Duration) -> WorkerConfig {
     }
 }
 
-/// A lease short enough to see it run out.
-fn soon_over() -> WorkerConfig {
-    config(Duration::from_millis(900))
+fn options(url: &str) -> PostgresOptions {
+    PostgresOptions::new(url, 8, AN_HOUR).unwrap()
 }
 
-fn options(server: &Server) -> PostgresOptions {
-    PostgresOptions::new(&server.url(), 8, AN_HOUR).unwrap()
+async fn open(url: &str) -> Arc<dyn Store> {
+    Arc::new(PostgresStore::open(&options(url)).await.unwrap())
 }
 
-async fn divided() -> Server {
-    let server = Server::start();
-    migrate(&options(&server), Some(SHARDS)).await.unwrap();
-    server
+/// One database and one bucket.
+struct Cluster {
+    store: Arc<dyn Store>,
+    objects: Arc<dyn Objects>,
+    lease: Duration,
+    server: Server,
+    _folder: tempfile::TempDir,
 }
 
-async fn open(server: &Server) -> Arc<dyn Store> {
-    Arc::new(PostgresStore::open(&options(server)).await.unwrap())
+impl Cluster {
+    async fn new(lease: Duration) -> Cluster {
+        let (server, folder) = (Server::start(), tempfile::tempdir().unwrap());
+        migrate(&options(&server.url()), Some(SHARDS))
+            .await
+            .unwrap();
+        Cluster {
+            store: open(&server.url()).await,
+            objects: objects(&folder).await,
+            lease,
+            server,
+            _folder: folder,
+        }
+    }
+
+    async fn start(&self, number: u8) -> Running {
+        self.start_with(number, &self.server.url(), self.objects.clone())
+            .await
+    }
+
+    async fn start_with(&self, number: u8, url: &str, objects: Arc<dyn Objects>) -> Running {
+        let (folder, store) = (tempfile::tempdir().unwrap(), open(url).await);
+        Running::start_in(folder, config(self.lease), store, id(number), objects).await
+    }
+
+    /// A worker with its own faults between it and the bucket.
+    async fn start_faulty(&self, number: u8) -> (Running, BadVendor<dyn Objects>) {
+        let faults = BadVendor::without_faults(self.objects.clone());
+        let host = self
+            .start_with(number, &self.server.url(), Arc::new(faults.clone()))
+            .await;
+        (host, faults)
+    }
+
+    async fn snapshot(&self) -> ClusterSnapshot {
+        self.store.cluster_snapshot().await.unwrap()
+    }
+
+    async fn leases(&self) -> Vec<Lease> {
+        let shards = self.snapshot().await.shards;
+        shards.iter().flatten().map(|it| it.lease).collect()
+    }
+
+    async fn drain(&self, number: u8) {
+        assert!(self.store.set_draining(id(number), true).await.unwrap());
+    }
+
+    async fn is_flushed(&self, device: &Device) -> bool {
+        self.store
+            .backlog(&device.space.id())
+            .await
+            .unwrap()
+            .is_none()
+    }
 }
 
-/// A space in a shard that fits, and who founded it.
-fn space_in(store: &dyn Store, fits: impl Fn(Shard) -> bool) -> (SigningKey, Constitution) {
+/// The workers' shard counts, in ascending order.
+fn counts<const N: usize>(hosts: [&Running; N]) -> [i64; N] {
+    let mut counts = hosts.map(|host| host.metrics.shards.get());
+    counts.sort_unstable();
+    counts
+}
+
+fn is_leader(host: &Running) -> bool {
+    host.worker.leadership().borrow().is_some()
+}
+
+fn fail_heartbeats(host: &Running, fails: bool) {
+    host.store
+        .around
+        .renews_nothing
+        .store(fails, Ordering::SeqCst);
+}
+
+/// A space in `shard`, and its founder.
+fn space_in(store: &dyn Store, shard: Shard) -> (SigningKey, Constitution) {
     (1..)
         .map(|number| (key(number), space(&[&key(number)], &[])))
-        .find(|(_, space)| fits(store.shard_of(&space.id())))
+        .find(|(_, space)| store.shard_of(&space.id()) == shard)
         .unwrap()
 }
 
-/// Takes a shard's lease as soon as it has run out.
-async fn take(store: &dyn Store, shard: Shard, holder: Holder) -> Lease {
-    loop {
-        match store.take_lease(shard, holder, AN_HOUR).await.unwrap() {
-            TakeLease::Taken(lease) => return lease,
-            TakeLease::HeldByOther { .. } => pause().await,
-        }
-    }
-}
-
-async fn pause() {
-    tokio::time::sleep(Duration::from_millis(20)).await;
-}
-
-/// Two workers, each with a half of the shards: the first with the lower one.
-async fn two_halves(server: &Server, config: WorkerConfig) -> (Running, Running) {
-    let store = open(server).await;
-    for shard in SHARDS / 2..SHARDS {
-        take(&*store, Shard(shard), SECOND).await;
-    }
-    let first = Running::start_on(config.clone(), open(server).await, FIRST).await;
-    let second = Running::start_on(config, open(server).await, SECOND).await;
-    (first, second)
-}
-
-fn is_lower(shard: Shard) -> bool {
-    shard.0 < SHARDS / 2
-}
-
-/// Dials until it is let in, by a connection not had before; each refusal must be to try
-/// again later.
-async fn join_at_last(host: &mut Running, space: &Constitution, peer: Did) -> u64 {
+fn unique() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1_000);
-    loop {
-        let number = NEXT.fetch_add(1, Ordering::SeqCst);
-        host.front.admit(number, space.id(), peer).await;
-        match host.front.next(number).await {
-            ToFront::Refused { code, .. } => assert_eq!(code, 1013),
-            answer => {
-                let connection = ConnectionId(number);
-                assert_eq!(answer, ToFront::Admitted { connection });
-                return number;
-            }
+    NEXT.fetch_add(1, Ordering::SeqCst)
+}
+
+/// The founder's device in a space of its own.
+struct Device {
+    space: Constitution,
+    pen: Pen,
+    connection: u64,
+}
+
+impl Device {
+    async fn join(host: &mut Running, shard: u32) -> Device {
+        let (founder, space) = space_in(&*host.store, Shard(shard));
+        host.carry(&space).await;
+        let pen = Pen::new(founder, &space);
+        let mut device = Device {
+            space,
+            pen,
+            connection: 0,
+        };
+        eventually!(device.dial(host).await);
+        device
+    }
+
+    /// False after `NotOwner`. A refusal fails the test.
+    async fn dial(&mut self, host: &mut Running) -> bool {
+        let connection = unique();
+        host.front
+            .admit(connection, self.space.id(), key(1).did())
+            .await;
+        match host.front.next(connection).await {
+            ToFront::Admitted { .. } => self.connection = connection,
+            ToFront::NotOwner { .. } => host.front.gone(connection).await,
+            other => panic!("unexpected reply: {other:?}"),
         }
-        pause().await;
+        self.connection == connection
+    }
+
+    async fn push(&mut self, host: &mut Running) -> ContentId {
+        let version = self.pen.write(&Draft::first(&unique().to_string(), "text"));
+        host.front.push(self.connection, &version).await;
+        id_of(&version)
+    }
+
+    async fn write(&mut self, host: &mut Running) -> ContentId {
+        let version = self.push(host).await;
+        assert_eq!(host.front.next_stored(self.connection).await, [version]);
+        version
+    }
+
+    async fn want(&self, host: &mut Running, version: ContentId) {
+        let write = |out: &mut Vec<u8>| write_want(out, RequestId::from(1), &[version]);
+        host.front.say_sync(self.connection, write).await;
     }
 }
 
 #[tokio::test]
-async fn two_workers_share_the_shards_and_refuse_what_is_in_the_others_for_later() {
-    let server = divided().await;
-    let (mut first, mut second) = two_halves(&server, config(AN_HOUR)).await;
-    assert_eq!(first.metrics.shards.get(), 4);
-    assert_eq!(second.metrics.shards.get(), 4);
-    assert!(first.worker.is_ready() && second.worker.is_ready());
+async fn shards_and_leadership_follow_joins_drains_and_stops() {
+    let cluster = Cluster::new(AN_HOUR).await;
+    // An offline command holds one shard.
+    let command = cluster
+        .store
+        .acquire_leases(id(9), &[Shard(5)], AN_HOUR)
+        .await
+        .unwrap();
+    let first = cluster.start(3).await;
+    assert_eq!(counts([&first]), [7]);
+    cluster.store.release_leases(&command).await.unwrap();
+    eventually_eq!(counts([&first]), [8]);
 
-    let (founder, lower) = space_in(&*first.store, is_lower);
-    let (_, upper) = space_in(&*first.store, |shard| !is_lower(shard));
-    let row = NewSpace {
-        space: upper.id(),
-        constitution: upper.canonical(),
-        read_key: None,
+    let (second, third) = (cluster.start(2).await, cluster.start(1).await);
+    eventually_eq!(counts([&first, &second, &third]), [2, 3, 3]);
+    assert_eq!(
+        [&first, &second, &third].map(is_leader),
+        [true, false, false]
+    );
+
+    cluster.drain(3).await;
+    eventually_eq!(counts([&second, &third]), [4, 4]);
+    eventually!(is_leader(&second) != is_leader(&third));
+    assert!(first.worker.is_ready() && !is_leader(&first));
+
+    // A drained worker serves again when no other is left.
+    let stopped = tokio::join!(second.worker.stop(), third.worker.stop());
+    assert_eq!(stopped, (true, true));
+    eventually!(counts([&first]) == [8] && is_leader(&first));
+    assert_eq!(cluster.snapshot().await.workers.len(), 1);
+}
+
+#[tokio::test]
+async fn a_handover_acknowledges_commits_in_flight_and_the_new_owner_flushes_them() {
+    let cluster = Cluster::new(AN_HOUR).await;
+    let mut first = cluster.start(1).await;
+    let mut device = Device::join(&mut first, MOVING).await;
+    let permits = first.store.around.hold_commits().await;
+    let version = device.push(&mut first).await;
+    first.store.around.until_a_commit_waits().await;
+
+    let mut second = cluster.start(2).await;
+    eventually_eq!(counts([&first]), [5]);
+    assert!(!device.dial(&mut first).await && !device.dial(&mut second).await);
+    first.store.around.commits.add_permits(permits);
+    assert_eq!(first.front.next_stored(device.connection).await, [version]);
+    assert_eq!(first.front.next_code(device.connection).await, 1001);
+    eventually!(cluster.is_flushed(&device).await);
+    assert_eq!(first.metrics.segments.get(), 0);
+    assert_eq!(first.metrics.handover_seconds.get_sample_count(), 4);
+    assert_eq!(
+        first.front.door(1, device.space.id()).await,
+        ReadPolicy::Public
+    );
+
+    // The shard returns, with the writes of its other owner.
+    assert!(device.dial(&mut second).await);
+    device.write(&mut second).await;
+    assert!(device.dial(&mut second).await);
+    let sums = second.front.next_hello(device.connection).await.sums;
+    assert!(second.worker.stop().await);
+    eventually!(device.dial(&mut first).await);
+    assert_eq!(first.front.next_hello(device.connection).await.sums, sums);
+    eventually!(cluster.is_flushed(&device).await);
+}
+
+#[tokio::test]
+async fn a_stop_hands_over_although_a_commit_and_the_bucket_hang() {
+    let cluster = Cluster::new(AN_HOUR).await;
+    let (mut first, faults) = cluster.start_faulty(1).await;
+    faults.break_puts("", PutFault::Hang);
+    let mut device = Device::join(&mut first, STAYING).await;
+    device.write(&mut first).await;
+    let mut second = cluster.start(2).await;
+    eventually_eq!(counts([&first, &second]), [4, 4]);
+    // Another space of the shard cannot open before the commit ends.
+    let mut spaces = (100..).map(|number| space(&[&key(number)], &[]));
+    let opening = spaces
+        .find(|it| cluster.store.shard_of(&it.id()) == Shard(STAYING))
+        .unwrap();
+    first.carry(&opening).await;
+    first.store.around.hold_commits().await;
+    device.push(&mut first).await;
+    first.store.around.until_a_commit_waits().await;
+    first.front.admit(1, opening.id(), key(1).did()).await;
+    assert_eq!(first.front.next_within(1, QUIET).await, None);
+
+    assert!(first.worker.stop().await);
+    let connection = ConnectionId(1);
+    assert_eq!(first.front.next(1).await, ToFront::NotOwner { connection });
+    assert_eq!(first.front.next_code(device.connection).await, 1001);
+    eventually!(cluster.is_flushed(&device).await);
+    assert!(device.dial(&mut second).await);
+}
+
+#[tokio::test]
+async fn shards_released_to_a_worker_that_stops_too_are_flushed() {
+    let cluster = Cluster::new(AN_HOUR).await;
+    let mut host = cluster.start(1).await;
+    let mut device = Device::join(&mut host, MOVING).await;
+    device.write(&mut host).await;
+    let successor = WorkerInfo {
+        id: id(2),
+        name: "successor".to_owned(),
+        address: None,
+        version: "0".to_owned(),
     };
-    let refused = first.worker.carry(&row).await;
-    assert!(matches!(refused, Err(CarryError::NotHere)), "{refused:?}");
-    let refused = first.worker.stop_carrying(upper.id()).await;
-    assert!(matches!(refused, Err(CarryError::NotHere)), "{refused:?}");
-    first.carry(&lower).await;
-    second.carry(&upper).await;
-
-    // Were it opened, this would end its task, and the answer would be 1011.
-    first
+    let load = WorkerLoad::default();
+    cluster
         .store
-        .around
-        .panics_at_open
-        .store(true, Ordering::SeqCst);
-    first.front.admit(1, upper.id(), key(1).did()).await;
-    assert_eq!(first.front.next_code(1).await, 1013);
-    first
-        .store
-        .around
-        .panics_at_open
-        .store(false, Ordering::SeqCst);
-    second.front.join(2, upper.id(), key(1).did()).await;
-
-    first.front.join(3, lower.id(), key(2).did()).await;
-    let version = Pen::new(founder, &lower).write(&Draft::first("a", "one"));
-    first.front.push(3, &version).await;
-    assert_eq!(first.front.next_stored(3).await, [id_of(&version)]);
-    // Each writes to the bucket what is in its own shards.
-    assert!(second.worker.flush().await);
-    assert_eq!((first.segments(), second.segments()), (0, 0));
-    assert!(first.worker.flush().await);
-    assert_eq!((first.segments(), second.segments()), (1, 0));
-
-    // What one gives back is free at once.
-    let (flushed, store, _folder) = first.stop().await;
-    assert!(flushed);
-    let free = store.take_lease(Shard(0), SECOND, AN_HOUR).await.unwrap();
-    assert!(matches!(free, TakeLease::Taken(_)));
+        .heartbeat(&successor, load, &[], AN_HOUR)
+        .await
+        .unwrap();
+    eventually_eq!(host.metrics.unowned_shards.get(), 4);
+    let stop_successor = async {
+        eventually!(cluster.snapshot().await.workers[0].is_draining);
+        tokio::time::sleep(QUIET).await;
+        assert_eq!(
+            counts([&host]),
+            [4],
+            "an unresponsive successor gets no more"
+        );
+        cluster.drain(2).await;
+    };
+    assert!(tokio::join!(host.worker.stop(), stop_successor).0);
+    assert!(cluster.is_flushed(&device).await);
+    assert_eq!(cluster.leases().await, []);
 }
 
 #[tokio::test]
-async fn what_a_worker_held_that_renews_nothing_is_served_by_the_other() {
-    let server = divided().await;
-    let (mut first, mut second) = two_halves(&server, soon_over()).await;
-    let (founder, lower) = space_in(&*first.store, is_lower);
-    let mut pen = Pen::new(founder, &lower);
-    first.carry(&lower).await;
-    let reader = join_at_last(&mut first, &lower, key(1).did()).await;
-    let version = pen.write(&Draft::first("a", "one"));
-    first.front.push(reader, &version).await;
-    assert_eq!(first.front.next_stored(reader).await, [id_of(&version)]);
-
-    first
+async fn an_expired_owner_serves_nothing_leaves_the_bucket_intact_and_rejoins() {
+    let cluster = Cluster::new(SHORT_LEASE).await;
+    let bucket = Bucket::new(cluster.objects.clone(), "").unwrap();
+    let (mut first, faults) = cluster.start_faulty(1).await;
+    faults.break_puts("host/carried", PutFault::Hang);
+    let mut device = Device::join(&mut first, STAYING).await;
+    let (space, stale) = (device.space.id(), device.connection);
+    eventually!(faults.broken_puts() > 0);
+    let revision = cluster
         .store
-        .around
-        .renews_nothing
-        .store(true, Ordering::SeqCst);
-    assert_eq!(first.front.next_code(reader).await, 1013);
-    let reader = join_at_last(&mut second, &lower, key(1).did()).await;
-    let hello = second.front.next_hello(reader).await;
-    assert!(hello.sums.contains_key("app.note"));
-    let version = pen.write(&Draft::first("b", "two"));
-    second.front.push(reader, &version).await;
-    assert_eq!(second.front.next_stored(reader).await, [id_of(&version)]);
-    // And what the other left for the bucket is written by who has it now.
-    assert!(second.worker.flush().await);
-    assert!(second.segments() > 0);
+        .unlisted(&space)
+        .await
+        .unwrap()
+        .unwrap()
+        .row
+        .revision;
+    let mut second = cluster.start(2).await;
 
-    eventually!(second.metrics.shards.get() >= i64::from(SHARDS));
-    first
-        .store
-        .around
-        .renews_nothing
-        .store(false, Ordering::SeqCst);
-    eventually!(first.worker.has_lost_its_leases());
-    assert!(!first.worker.is_ready());
-    eventually!(second.worker.is_ready() && !second.worker.has_lost_its_leases());
-}
-
-#[tokio::test]
-async fn a_worker_goes_on_without_a_shard_that_it_lost_and_takes_it_back_once_it_is_free() {
-    let server = divided().await;
-    let mut host = Running::start_on(soon_over(), open(&server).await, FIRST).await;
-    let (founder, lower) = space_in(&*host.store, is_lower);
-    let (_, upper) = space_in(&*host.store, |shard| !is_lower(shard));
-    host.carry(&lower).await;
-    host.carry(&upper).await;
-    let reader = join_at_last(&mut host, &lower, key(1).did()).await;
-
-    let shard = host.store.shard_of(&lower.id());
-    let other = open(&server).await;
-    host.store
-        .around
-        .renews_nothing
-        .store(true, Ordering::SeqCst);
-    let taken = take(&*other, shard, SECOND).await;
-    host.store
-        .around
-        .renews_nothing
-        .store(false, Ordering::SeqCst);
-    assert_eq!(host.front.next_code(reader).await, 1013);
-    join_at_last(&mut host, &upper, key(1).did()).await;
-    host.front.admit(1, lower.id(), key(1).did()).await;
-    assert_eq!(host.front.next_code(1).await, 1013);
-    eventually!(host.worker.is_ready() && !host.worker.has_lost_its_leases());
-    eventually_eq!(host.metrics.shards.get(), i64::from(SHARDS) - 1);
-
-    other.release_lease(&taken).await.unwrap();
-    let reader = join_at_last(&mut host, &lower, key(1).did()).await;
-    let version = Pen::new(founder, &lower).write(&Draft::first("a", "one"));
-    host.front.push(reader, &version).await;
-    assert_eq!(host.front.next_stored(reader).await, [id_of(&version)]);
-}
-
-#[tokio::test]
-async fn a_worker_that_holds_nothing_starts_once_a_single_shard_is_free() {
-    let server = divided().await;
-    let store = open(&server).await;
-    let mut leases = Vec::new();
-    for shard in 0..SHARDS {
-        leases.push(take(&*store, Shard(shard), SECOND).await);
+    fail_heartbeats(&first, true);
+    eventually!(device.dial(&mut second).await);
+    let version = device.write(&mut second).await;
+    assert!(!device.dial(&mut first).await && !first.worker.is_ready());
+    device.connection = stale;
+    device.want(&mut first, version).await;
+    while let Some(reply) = first.front.next_within(stale, QUIET).await {
+        assert!(!matches!(sync_of(reply), Some(Message::Versions(_))));
     }
-    let starting = Running::start_on(soon_over(), open(&server).await, FIRST);
-    let freeing = async {
-        pause().await;
-        store.release_lease(&leases[5]).await.unwrap();
-    };
-    let (host, ()) = tokio::join!(starting, freeing);
-    assert!(host.worker.is_ready());
-    assert_eq!(host.metrics.shards.get(), 1);
+    eventually!(is_leader(&second) && !is_leader(&first));
+
+    // The first worker's pending PUT must not replace the newer record.
+    second.carry_with(&device.space, Some(key(5).did())).await;
+    eventually!(
+        bucket
+            .get_carried(&space)
+            .await
+            .is_ok_and(|it| it.read_key.is_some())
+    );
+    faults.let_go();
+    tokio::time::sleep(QUIET).await;
+    assert!(bucket.get_carried(&space).await.unwrap().revision > revision);
+    assert!(first.metrics.jobs.runs("metadata_repair", "ok") > 0);
+
+    fail_heartbeats(&first, false);
+    assert_eq!(first.front.next_code(stale).await, 1001);
+    eventually_eq!(counts([&first, &second]), [4, 4]);
+    eventually!(first.worker.is_ready() && !first.worker.has_failed());
 }
 
 #[tokio::test]
-async fn commits_of_several_shards_land_side_by_side_and_no_more_than_may() {
-    let server = divided().await;
+async fn a_database_outage_longer_than_the_lease_moves_no_shard() {
+    let cluster = Cluster::new(SHORT_LEASE).await;
+    let proxies = [(); 2].map(|()| Proxy::start(&cluster.server));
+    let mut first = cluster
+        .start_with(1, &proxies[0].url(), cluster.objects.clone())
+        .await;
+    let mut device = Device::join(&mut first, STAYING).await;
+    let version = device.write(&mut first).await;
+    let second = cluster
+        .start_with(2, &proxies[1].url(), cluster.objects.clone())
+        .await;
+    eventually_eq!(counts([&first, &second]), [4, 4]);
+    let leases = cluster.leases().await;
+
+    proxies.iter().for_each(Proxy::refuse);
+    eventually!(cluster.leases().await.is_empty());
+    device.want(&mut first, version).await;
+    proxies[1].admit();
+    eventually!(counts([&second]) >= [4]);
+    tokio::time::sleep(QUIET).await;
+    proxies[0].admit();
+    while !matches!(
+        first.front.next_sync(device.connection).await,
+        Message::Versions(_)
+    ) {}
+    assert_eq!(cluster.leases().await, leases);
+}
+
+#[tokio::test]
+async fn a_failing_store_refuses_no_handshake() {
+    let mut host = Running::start(config(AN_HOUR)).await;
+    let (_, space) = space_in(&*host.store, Shard(0));
+    host.carry(&space).await;
+    host.store
+        .around
+        .fails_lookups
+        .store(true, Ordering::SeqCst);
+    assert_eq!(
+        host.front.door(1, space.id()).await,
+        ReadPolicy::Unavailable
+    );
+    host.front.admit(2, space.id(), key(1).did()).await;
+    let connection = ConnectionId(2);
+    assert_eq!(host.front.next(2).await, ToFront::NotOwner { connection });
+    host.store
+        .around
+        .fails_lookups
+        .store(false, Ordering::SeqCst);
+    host.front.join(3, space.id(), key(1).did()).await;
+}
+
+#[tokio::test]
+async fn shards_commit_concurrently_up_to_the_limit() {
+    let cluster = Cluster::new(AN_HOUR).await;
     let config = WorkerConfig {
         commits_at_once: 2,
         ..config(AN_HOUR)
     };
-    let mut host = Running::start_on(config, open(&server).await, FIRST).await;
+    let mut host = Running::start_on(config, cluster.store.clone(), id(1)).await;
     let mut written = Vec::new();
     for number in 0..3 {
-        let (founder, space) = space_in(&*host.store, |shard| shard == Shard(number));
+        let (founder, space) = space_in(&*host.store, Shard(number));
         host.carry(&space).await;
         let connection = u64::from(number);
         host.front.join(connection, space.id(), founder.did()).await;
@@ -272,9 +452,7 @@ async fn commits_of_several_shards_land_side_by_side_and_no_more_than_may() {
         host.front.push(*connection, version).await;
     }
     host.store.around.until_commits_wait(2).await;
-    for _ in 0..5 {
-        pause().await;
-    }
+    tokio::time::sleep(QUIET).await;
     host.store.around.commits.add_permits(permits);
     for (connection, version) in &written {
         assert_eq!(host.front.next_stored(*connection).await, [id_of(version)]);

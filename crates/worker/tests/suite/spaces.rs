@@ -344,14 +344,14 @@ async fn a_connection_that_is_busy_holds_no_other_space_up() {
 }
 
 #[tokio::test]
-async fn a_worker_whose_lease_was_taken_over_stores_nothing_and_says_so() {
+async fn a_worker_whose_lease_was_taken_over_stores_nothing_and_stays_ready() {
     let config = WorkerConfig {
-        lease: Duration::from_millis(150),
+        lease: Duration::from_secs(1),
         ..quick()
     };
     let (mut host, space, mut pen) = running(config).await;
     host.front.join(1, space.id(), key(1).did()).await;
-    eventually!(host.worker.is_ready() && !host.worker.has_lost_its_leases());
+    eventually!(host.worker.is_ready());
 
     host.store
         .around
@@ -371,8 +371,9 @@ async fn a_worker_whose_lease_was_taken_over_stores_nothing_and_says_so() {
         .around
         .renews_nothing
         .store(false, Ordering::SeqCst);
-    eventually!(host.worker.has_lost_its_leases());
-    assert!(!host.worker.is_ready());
+    assert_eq!(host.front.next_code(1).await, 1001);
+    eventually!(host.worker.is_ready());
+    assert!(!host.worker.holds(Shard(0)) && !host.worker.has_failed());
 
     let version = note(&mut pen, "a");
     host.front.push(1, &version).await;
@@ -416,12 +417,12 @@ async fn a_space_whose_lease_can_not_be_renewed_stores_nothing_until_it_is_and_k
 
 #[tokio::test]
 async fn peers_whose_spaces_lease_is_not_renewed_for_long_are_to_dial_again() {
-    let (mut host, _, _) = with_leases_of(Duration::from_millis(300)).await;
+    let (mut host, _, _) = with_leases_of(Duration::from_millis(600)).await;
     host.store
         .around
         .renews_nothing
         .store(true, Ordering::SeqCst);
-    assert_eq!(host.front.next_code(1).await, 1013);
+    assert_eq!(host.front.next_code(1).await, 1001);
 }
 
 #[tokio::test]

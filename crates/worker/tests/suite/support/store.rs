@@ -19,6 +19,7 @@ pub struct Faulty {
     pub renews_nothing: AtomicBool,
     /// That a space was read back can't be noted.
     pub restores_nothing: AtomicBool,
+    pub fails_lookups: AtomicBool,
     pub panics_at_open: AtomicBool,
     pub panics_at_commit: AtomicBool,
     /// Versions are read once this many may be, and how many wait for that at most at a time.
@@ -50,6 +51,7 @@ impl Faulty {
             most_commits_waiting: AtomicUsize::new(0),
             renews_nothing: AtomicBool::new(false),
             restores_nothing: AtomicBool::new(false),
+            fails_lookups: AtomicBool::new(false),
             panics_at_open: AtomicBool::new(false),
             panics_at_commit: AtomicBool::new(false),
             bulk_reads: Semaphore::new(1_000_000),
@@ -124,7 +126,8 @@ impl Around for Faulty {
         let failed = || Err(StoreError::Unavailable("told to fail".to_owned()));
         match step.name {
             "open" => panics(&self.panics_at_open),
-            "renew_lease" if is_told(&self.renews_nothing) => return failed(),
+            "door" if is_told(&self.fails_lookups) => return failed(),
+            "heartbeat" if is_told(&self.renews_nothing) => return failed(),
             "mark_restored" if is_told(&self.restores_nothing) => return failed(),
             "versions" => {
                 let (waiting, most) = (&self.bulk_reads_waiting, &self.most_bulk_reads_waiting);
