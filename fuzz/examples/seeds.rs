@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 use minca_record::derive::invite_link_seal_key;
-use minca_record::did::Did;
 use minca_record::envelope::open_bare;
-use minca_record::{base64url, content_id::ContentId, hex};
+use minca_record::{base64url, hex};
 use miniz_oxide::inflate::decompress_to_vec_zlib_with_limit;
 use serde_json::{Value, json};
 

@@ -1,102 +1,142 @@
-//! The two ends of a link, and the link between two halves of one process.
-//!
-//! The ends are the same whatever carries the messages: [`encoded`](crate::encoded)
-//! gives them over a byte stream.
+//! The two ends of a link, which have the same types for every transport.
 
-use crate::message::{ToFront, ToWorker};
-use tokio::sync::mpsc;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
 
-/// Messages that wait in the link each way, of all connections together. What they may
-/// weigh is bounded by the credits.
-pub const LINK_QUEUE: usize = 1024;
+use futures::{Stream, StreamExt};
+use tokio::sync::mpsc::{self, Permit};
+use tokio::task::coop;
 
-/// The link is down: the other end is gone, or the stream between broke.
+use crate::{ToFront, ToWorker};
+
+/// The other end was dropped, or the transport failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the link is down")]
 pub struct LinkDown;
 
-/// Why a message could not be sent at once. It comes back.
+/// A message that could not be sent immediately.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TrySendError<M> {
-    /// The link takes no more right now.
+    /// The link has no capacity at the moment.
     #[error("the link is full")]
     Full(M),
-    /// The other end is gone.
+    /// The link is down.
     #[error("the link is down")]
     Down(M),
 }
 
-/// The sending half of an end. Clones send into the same link.
-#[derive(Debug)]
-pub struct LinkSender<M> {
-    queue: mpsc::Sender<M>,
+type Enqueue<M> = dyn Fn(M, Permit<'_, M>) + Send + Sync;
+type Dispatch<M> = dyn Fn(M) + Send + Sync;
+
+/// The sending half of an [`End`]. Clones share the link.
+#[derive(Clone)]
+pub struct LinkSender<M>(Target<M>);
+
+/// The callbacks run on the sending task. That saves a task switch per message, and lets `Closed`
+/// take effect before `send` returns.
+#[derive(Clone)]
+enum Target<M> {
+    Channel(mpsc::Sender<M>, Arc<Enqueue<M>>),
+    Direct(Arc<Dispatch<M>>),
 }
 
-impl<M> Clone for LinkSender<M> {
-    fn clone(&self) -> Self {
-        Self {
-            queue: self.queue.clone(),
+/// Reserved capacity for one message.
+pub struct Slot<'a, M>(Reservation<'a, M>);
+
+enum Reservation<'a, M> {
+    Channel(Permit<'a, M>, &'a Enqueue<M>),
+    Direct(&'a Dispatch<M>),
+}
+
+impl<M> Slot<'_, M> {
+    /// Sends a message without waiting.
+    pub fn send(self, message: M) {
+        match self.0 {
+            Reservation::Channel(permit, enqueue) => enqueue(message, permit),
+            Reservation::Direct(dispatch) => dispatch(message),
         }
     }
 }
 
-/// Room for one message in the link.
-pub struct Slot<'a, M>(mpsc::Permit<'a, M>);
-
-impl<M> Slot<'_, M> {
-    /// Sends into the room held.
-    pub fn send(self, message: M) {
-        self.0.send(message);
-    }
-}
-
 impl<M> LinkSender<M> {
-    /// Sends, waiting while the link is full. Dropping the future before it is done
-    /// loses the message; [`reserve`](Self::reserve) is for whoever may have to.
+    /// A sender that waits for capacity in `channel`. `enqueue` may change or drop the message.
+    pub(crate) fn new(
+        channel: mpsc::Sender<M>,
+        enqueue: impl Fn(M, Permit<'_, M>) + Send + Sync + 'static,
+    ) -> Self {
+        Self(Target::Channel(channel, Arc::new(enqueue)))
+    }
+
+    /// A sender that is never full or down.
+    pub(crate) fn direct(dispatch: impl Fn(M) + Send + Sync + 'static) -> Self {
+        Self(Target::Direct(Arc::new(dispatch)))
+    }
+
+    /// Sends a message, waiting while the link is full. Cancelling loses the message; use
+    /// [`reserve`](Self::reserve) to avoid that.
     pub async fn send(&self, message: M) -> Result<(), LinkDown> {
-        self.queue.send(message).await.map_err(|_| LinkDown)
+        self.reserve().await.map(|slot| slot.send(message))
     }
 
-    /// Waits for room for one message. Nothing is lost if the future is dropped.
+    /// Waits for capacity for one message. Cancel safe.
     pub async fn reserve(&self) -> Result<Slot<'_, M>, LinkDown> {
-        self.queue.reserve().await.map(Slot).map_err(|_| LinkDown)
+        Ok(Slot(match &self.0 {
+            Target::Channel(channel, enqueue) => {
+                Reservation::Channel(channel.reserve().await.map_err(|_| LinkDown)?, &**enqueue)
+            }
+            Target::Direct(dispatch) => {
+                coop::consume_budget().await;
+                Reservation::Direct(&**dispatch)
+            }
+        }))
     }
 
-    /// Sends if there is room now.
+    /// Sends a message if there is capacity now.
     pub fn try_send(&self, message: M) -> Result<(), TrySendError<M>> {
-        self.queue.try_send(message).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(message) => TrySendError::Full(message),
-            mpsc::error::TrySendError::Closed(message) => TrySendError::Down(message),
-        })
+        match &self.0 {
+            Target::Channel(channel, enqueue) => match channel.try_reserve() {
+                Ok(permit) => enqueue(message, permit),
+                Err(_) if channel.is_closed() => return Err(TrySendError::Down(message)),
+                Err(_) => return Err(TrySendError::Full(message)),
+            },
+            Target::Direct(dispatch) => dispatch(message),
+        }
+        Ok(())
     }
 
-    /// Whether the other end is gone.
+    /// Whether the link is down.
     pub fn is_down(&self) -> bool {
-        self.queue.is_closed()
+        matches!(&self.0, Target::Channel(channel, _) if channel.is_closed())
     }
 }
 
-/// The receiving half of an end.
-#[derive(Debug)]
-pub struct LinkReceiver<M> {
-    queue: mpsc::Receiver<M>,
+impl<M> fmt::Debug for LinkSender<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LinkSender").finish_non_exhaustive()
+    }
 }
+
+/// The receiving half of an [`End`].
+pub struct LinkReceiver<M>(Pin<Box<dyn Stream<Item = M> + Send + Sync>>);
 
 impl<M> LinkReceiver<M> {
-    /// The next message, or `None` once the link is down and all that had come was
-    /// taken. Nothing is lost if the future is dropped.
+    /// The next message, or `None` once the link is down and drained. Cancel safe.
     pub async fn recv(&mut self) -> Option<M> {
-        self.queue.recv().await
+        coop::cooperative(self.0.next()).await
     }
 }
 
-/// Takes what a worker says.
+impl<M> fmt::Debug for LinkReceiver<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LinkReceiver").finish_non_exhaustive()
+    }
+}
+
+/// Receives a worker's messages.
 pub type FrontReceiver = LinkReceiver<ToFront>;
 
-/// Takes what a front-end says.
-pub type WorkerReceiver = LinkReceiver<ToWorker>;
-
-/// One end of a link: says `S`, hears `R`.
+/// One end of a link, which sends `S` and receives `R`.
 #[derive(Debug)]
 pub struct End<S, R> {
     sender: LinkSender<S>,
@@ -110,38 +150,41 @@ pub type FrontEnd = End<ToWorker, ToFront>;
 pub type WorkerEnd = End<ToFront, ToWorker>;
 
 impl<S, R> End<S, R> {
-    /// As [`LinkSender::send`].
+    pub(crate) fn new(
+        sender: LinkSender<S>,
+        incoming: impl Stream<Item = R> + Send + Sync + 'static,
+    ) -> Self {
+        let receiver = LinkReceiver(Box::pin(incoming));
+        Self { sender, receiver }
+    }
+
+    /// See [`LinkSender::send`].
     pub async fn send(&self, message: S) -> Result<(), LinkDown> {
         self.sender.send(message).await
     }
 
-    /// As [`LinkSender::try_send`].
+    /// See [`LinkSender::try_send`].
     pub fn try_send(&self, message: S) -> Result<(), TrySendError<S>> {
         self.sender.try_send(message)
     }
 
-    /// As [`LinkReceiver::recv`].
+    /// See [`LinkReceiver::recv`].
     pub async fn recv(&mut self) -> Option<R> {
         self.receiver.recv().await
     }
 
-    /// The two halves, to be used by different tasks. The end is gone when the receiver
-    /// and every clone of the sender are.
+    /// Splits the end for use by different tasks. Dropping a front-end's receiver, or all of its
+    /// senders, ends the session.
     pub fn split(self) -> (LinkSender<S>, LinkReceiver<R>) {
         (self.sender, self.receiver)
     }
 }
 
-/// Both ends of a link within one process.
-pub fn pair() -> (FrontEnd, WorkerEnd) {
-    let (to_worker, from_front) = mpsc::channel(LINK_QUEUE);
-    let (to_front, from_worker) = mpsc::channel(LINK_QUEUE);
-    (end(to_worker, from_worker), end(to_front, from_front))
-}
-
-pub(crate) fn end<S, R>(sender: mpsc::Sender<S>, receiver: mpsc::Receiver<R>) -> End<S, R> {
-    End {
-        sender: LinkSender { queue: sender },
-        receiver: LinkReceiver { queue: receiver },
-    }
+/// A bounded channel whose receiver is a stream.
+pub(crate) fn stream_channel<M>(capacity: usize) -> (mpsc::Sender<M>, impl Stream<Item = M>) {
+    let (sender, mut receiver) = mpsc::channel(capacity);
+    (
+        sender,
+        futures::stream::poll_fn(move |cx| receiver.poll_recv(cx)),
+    )
 }

@@ -1,45 +1,50 @@
-//! Front-end to worker and back.
+//! The protocol between front-ends, which hold sockets, and workers, which run engines.
 //!
-//! A front-end holds sockets, a worker holds engines; between them go these
-//! messages and nothing else. Each has a byte form ([`wire`]), so that the two
-//! can be one process ([`channel`]) or two ([`encoded`]) without either knowing.
+//! Each front-end has one session with each worker, in memory or over [`grpc`]. The worker's
+//! [`Multiplexer`] merges its sessions into one [`WorkerEnd`].
 //!
-//! **Credits.** Both ways a connection has a window in bytes. A side sends a
-//! message when next to nothing of that connection is outstanding, or when it fits in
-//! what is left of the window; the other gives the bytes back with `Room` once
-//! it is done with them, or with [`CREDIT_BATCH`] of them ([`Window`] keeps the count). So a
-//! queue between the two is never longer than the window and one message.
+//! **Flow control.** Each connection has a [`Window`] in each direction, so at most one window and
+//! one message of it are in flight.
 //!
-//! **Order.** What one side sends arrives in the order it was sent. What a side
-//! says of a connection after [`ToWorker::Closed`] means nothing and is passed over:
-//! the two cross on the way.
+//! **Order.** A connection's data arrives in order, after its admission and before its close.
+//! Credits, throttling and priority messages may overtake data. Connections and lookups are not
+//! ordered relative to each other. After sending [`ToWorker::Closed`], a front-end receives nothing
+//! more for that admission and may reuse the id.
 //!
-//! **When the link drops**, `recv` gives what had arrived and then `None` at both
-//! ends, and nothing can be sent any more.
+//! **Failure.** Sessions are not resumed. The front-end's `recv` returns `None`, and the worker
+//! receives `Closed` for each of the session's connections.
 
-pub mod channel;
-pub mod message;
-pub mod turn;
-pub mod window;
+mod channel;
+mod coop;
+mod credit;
+mod message;
+mod multiplexer;
+mod proto;
+mod queue;
+mod transport;
 
 pub use channel::{
-    FrontEnd, FrontReceiver, LINK_QUEUE, LinkDown, LinkReceiver, LinkSender, Slot, TrySendError,
-    WorkerEnd, WorkerReceiver, pair,
+    End, FrontEnd, FrontReceiver, LinkDown, LinkReceiver, LinkSender, Slot, TrySendError, WorkerEnd,
 };
+pub use coop::consume_budget_for;
+pub use credit::Window;
 pub use message::{ConnectionId, ReadPolicy, ToFront, ToWorker};
-pub use turn::consume_budget_for;
-pub use window::Window;
+pub use multiplexer::Multiplexer;
+pub use transport::grpc;
+pub use transport::grpc::credentials::{Credentials, CredentialsError};
+pub use transport::local::pair;
 
-/// What a front-end may have outstanding with the worker per connection.
+/// Bytes per connection that a front-end may send without receiving credit.
 pub const INBOUND_WINDOW: usize = 1 << 20;
 
-/// What a worker may have outstanding with the front-end per connection: what waits to
-/// be sent to one peer (04 §7.2).
+/// Bytes per connection that a worker may send without receiving credit (04 §7.2).
 pub const OUTBOUND_WINDOW: usize = 8 << 20;
 
-/// What either side may keep to itself of the bytes it is done with. A push to a thousand peers
-/// is a thousand short messages, and would be followed by as many that say they are written.
+/// Bytes of credit that a receiver may withhold, so that small messages do not each need a reply.
 pub const CREDIT_BATCH: usize = 16 << 10;
 
-/// The largest message of a peer or to one (04 §7.1).
+/// The largest message to or from a peer (04 §7.1).
 pub const MAX_MESSAGE_BYTES: usize = 16 << 20;
+
+/// The capacity of the link's channels, in messages.
+pub const LINK_QUEUE: usize = 1024;

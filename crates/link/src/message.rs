@@ -1,44 +1,46 @@
-//! The messages themselves.
+//! The messages between a front-end and a worker.
 
 use bytes::Bytes;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
-/// A socket at a front-end, numbered by it and never used again.
+/// Identifies a client socket at one end of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnectionId(pub u64);
 
-/// What a front-end says to a worker.
+/// A message from a front-end to a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToWorker {
-    /// What a proof for this space is to be judged against. Answered with [`ToFront::ReadPolicy`].
+    /// Requests a space's read policy. Any worker answers, exactly once, with
+    /// [`ToFront::ReadPolicy`].
     Lookup {
-        /// The question's number, which the answer repeats.
+        /// An id that the response repeats.
         request: u64,
-        /// The space asked about. It may be one that never was: asking costs the same.
+        /// The space. An unknown space takes as long to look up.
         space: ContentId,
     },
-    /// A peer proved itself (04 §5.3 steps 4–6). Answered with `Admitted` or `Refused`.
+    /// A peer has authenticated (04 §5.3 steps 4–6). Answered with `Admitted`, `Refused` or
+    /// `NotOwner`.
     Admit {
         /// The socket.
         connection: ConnectionId,
-        /// The space it asked for.
+        /// The requested space.
         space: ContentId,
         /// The session DID.
         peer: Did,
-        /// The read key its proof holds under; `None` in a public space.
+        /// The read key that the peer proved; `None` in a public space.
         read_key: Option<Did>,
-        /// The same for sockets of one address, and says nothing else of it.
+        /// A keyed hash of the client address.
         address: u64,
     },
-    /// A whole binary message of an admitted peer, as it came.
+    /// A complete binary message from an admitted peer.
     Message {
         /// The socket it came from.
         connection: ConnectionId,
         /// The message.
         bytes: Bytes,
     },
-    /// The socket took this many bytes of what [`ToFront::Send`] carried.
+    /// Returns credit for messages written to the socket.
     Credit {
         /// The socket.
         connection: ConnectionId,
@@ -50,43 +52,42 @@ pub enum ToWorker {
         /// The socket.
         connection: ConnectionId,
     },
-    /// The socket is gone; nothing more is to be sent to it. Said once of every connection
-    /// that an `Admit` was said of, and nothing of that connection after.
+    /// Ends the connection. Sent exactly once for every `Admit`, whatever the answer was.
     Closed {
-        /// The socket that was.
+        /// The socket.
         connection: ConnectionId,
     },
 }
 
-/// What a worker says to a front-end.
+/// A message from a worker to a front-end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToFront {
-    /// The answer to [`ToWorker::Lookup`].
+    /// The response to [`ToWorker::Lookup`].
     ReadPolicy {
-        /// The question's number.
+        /// The lookup's id.
         request: u64,
-        /// What to judge against.
+        /// The result.
         policy: ReadPolicy,
     },
-    /// The peer is in: the welcome may go out, and it is a session the space admitted
-    /// (04 §5.3 step 9). Said before the first `Send` to it.
+    /// The space admitted the peer (04 §5.3 step 9). Precedes the first `Send`.
     Admitted {
         /// The socket.
         connection: ConnectionId,
     },
-    /// It is not; close the socket with this code.
+    /// The space refused the peer.
     Refused {
         /// The socket.
         connection: ConnectionId,
         /// The close code (04 §4).
         code: u16,
     },
-    /// The worker does not own the shard.
+    /// This worker does not own the space's shard. The front-end sends `Closed`, refreshes its
+    /// shard map and retries.
     NotOwner {
         /// The socket.
         connection: ConnectionId,
     },
-    /// A whole binary message for the peer.
+    /// A complete binary message for the peer.
     Send {
         /// The socket.
         connection: ConnectionId,
@@ -101,23 +102,22 @@ pub enum ToFront {
         /// The message.
         bytes: Bytes,
     },
-    /// The worker is done with this many bytes of what [`ToWorker::Message`] carried.
+    /// Returns credit for messages that the worker has processed.
     Credit {
         /// The socket.
         connection: ConnectionId,
         /// Bytes of messages.
         bytes: u32,
     },
-    /// From now on what the worker has of the peer's messages waits for the peer's own allowance, or
-    /// doesn't any more.
+    /// The peer's rate limit has started or stopped delaying its messages.
     Throttled {
         /// The socket.
         connection: ConnectionId,
-        /// Whether it does.
+        /// Whether messages are being delayed.
         is_throttled: bool,
     },
-    /// Close the socket with this code, once what was sent before has gone out. Answered
-    /// with `Gone` once it is closed; what the peer sent meanwhile may still arrive.
+    /// Closes the socket after all earlier messages are written. Messages from the peer may still
+    /// arrive until the front-end answers with `Closed`.
     Close {
         /// The socket.
         connection: ConnectionId,
@@ -126,18 +126,49 @@ pub enum ToFront {
     },
 }
 
-/// What a front-end judges a proof against.
+/// The proof that a peer needs to connect to a space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadPolicy {
-    /// The space is not held here, or the worker couldn't tell.
+    /// The space is not hosted here.
     NotHosted,
-    /// The lookup failed. Retry.
+    /// The lookup failed and should be retried.
     Unavailable,
-    /// A public space: whoever proves their key may come in.
+    /// Any peer that proves its session key may connect.
     Public,
-    /// A private space: a proof by its read key is asked for.
+    /// The peer must also prove the space's read key.
     Private {
         /// The current read key (04 §6.3).
         read_key: Did,
     },
+}
+
+impl ToWorker {
+    /// The connection id, or a lookup's request id.
+    pub(crate) fn id_mut(&mut self) -> &mut u64 {
+        match self {
+            Self::Lookup { request, .. } => request,
+            Self::Admit { connection, .. }
+            | Self::Message { connection, .. }
+            | Self::Credit { connection, .. }
+            | Self::Oversized { connection }
+            | Self::Closed { connection } => &mut connection.0,
+        }
+    }
+}
+
+impl ToFront {
+    /// The connection id, or a lookup's request id.
+    pub(crate) fn id_mut(&mut self) -> &mut u64 {
+        match self {
+            Self::ReadPolicy { request, .. } => request,
+            Self::Admitted { connection }
+            | Self::Refused { connection, .. }
+            | Self::NotOwner { connection }
+            | Self::Send { connection, .. }
+            | Self::SendPriority { connection, .. }
+            | Self::Credit { connection, .. }
+            | Self::Throttled { connection, .. }
+            | Self::Close { connection, .. } => &mut connection.0,
+        }
+    }
 }

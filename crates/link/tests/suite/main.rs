@@ -6,4 +6,4 @@
     reason = "test code"
 )]
 
-mod ends;
+mod sessions;

@@ -1,13 +1,11 @@
-//! The credit rule: how much of one connection may be under way.
+//! Credit-based flow control for one connection.
 
 use crate::CREDIT_BATCH;
 
-/// What one side has sent of a connection and not got back yet.
+/// The bytes sent on a connection that the receiver has not credited yet.
 ///
-/// A message may go when less than [`CREDIT_BATCH`] is outstanding, however big it is, or when
-/// it fits in what is left. So a message bigger than the window goes alone, but for what the
-/// other side is done with and hasn't said, and at most the window or one message and that is
-/// outstanding.
+/// A message may be sent if it fits in the window. A message of any size may be sent while less
+/// than [`CREDIT_BATCH`] is outstanding, because the receiver may withhold that much credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     size: usize,
@@ -15,7 +13,7 @@ pub struct Window {
 }
 
 impl Window {
-    /// A window of `size` bytes with nothing outstanding.
+    /// An empty window of `size` bytes.
     pub fn new(size: usize) -> Self {
         Self {
             size,
@@ -23,28 +21,27 @@ impl Window {
         }
     }
 
-    /// Whether a message of `bytes` may go now.
+    /// Whether a message of `bytes` may be sent now.
     pub fn may_send(&self, bytes: usize) -> bool {
         self.outstanding < CREDIT_BATCH || bytes <= self.size.saturating_sub(self.outstanding)
     }
 
-    /// Counts a message that went.
+    /// Records a sent message.
     pub fn sent(&mut self, bytes: usize) {
         self.outstanding = self.outstanding.saturating_add(bytes);
     }
 
-    /// Counts bytes the other side is done with. More than is outstanding counts as all
-    /// of it: a side that gives back too much gains one window and no more.
+    /// Records credit from the receiver. Excess credit is ignored.
     pub fn returned(&mut self, bytes: usize) {
         self.outstanding = self.outstanding.saturating_sub(bytes);
     }
 
-    /// Bytes sent and not given back.
+    /// Bytes sent and not yet credited.
     pub fn outstanding(&self) -> usize {
         self.outstanding
     }
 
-    /// Whether the window is used up: only an empty message would still fit.
+    /// Whether only an empty message would still fit.
     pub fn is_full(&self) -> bool {
         self.outstanding >= self.size
     }
@@ -57,11 +54,11 @@ mod tests {
     use proptest::prelude::*;
     use std::collections::VecDeque;
 
-    /// As small as may be, in windows of this many.
+    /// The smallest meaningful window.
     const UNIT: usize = CREDIT_BATCH;
 
     #[test]
-    fn a_message_bigger_than_the_window_goes_alone() {
+    fn a_message_bigger_than_the_window_is_sent_alone() {
         let mut window = Window::new(10 * UNIT);
         assert!(window.may_send(100 * UNIT));
         window.sent(100 * UNIT);
@@ -69,13 +66,13 @@ mod tests {
         window.returned(99 * UNIT);
         assert!(window.may_send(9 * UNIT));
         assert!(!window.may_send(9 * UNIT + 1));
-        // The other side may be done with the rest, and keep that to itself.
+        // The receiver may withhold the remaining credit.
         window.returned(1);
         assert!(window.may_send(100 * UNIT));
     }
 
     #[test]
-    fn giving_back_too_much_gives_one_window() {
+    fn excess_credit_is_ignored() {
         let mut window = Window::new(10);
         window.sent(4);
         window.returned(1000);
@@ -91,16 +88,16 @@ mod tests {
             steps in prop::collection::vec((any::<bool>(), 0..30 * UNIT), 1..200),
         ) {
             let mut window = Window::new(size);
-            let mut under_way: VecDeque<usize> = VecDeque::new();
+            let mut in_flight: VecDeque<usize> = VecDeque::new();
             for (send, bytes) in steps {
                 if send && window.may_send(bytes) {
                     window.sent(bytes);
-                    under_way.push_back(bytes);
-                } else if let Some(done) = under_way.pop_front() {
+                    in_flight.push_back(bytes);
+                } else if let Some(done) = in_flight.pop_front() {
                     window.returned(done);
                 }
-                let sum: usize = under_way.iter().sum();
-                let biggest = under_way.iter().copied().max().unwrap_or(0);
+                let sum: usize = in_flight.iter().sum();
+                let biggest = in_flight.iter().copied().max().unwrap_or(0);
                 prop_assert_eq!(window.outstanding(), sum);
                 prop_assert!(sum < size.max(biggest + UNIT));
             }

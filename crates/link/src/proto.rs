@@ -1,0 +1,243 @@
+//! Conversion between the link's messages and the types generated from `proto/link.proto`.
+
+use bytes::Bytes;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+
+use crate::queue::Frame;
+use crate::{ConnectionId, ReadPolicy, ToFront, ToWorker};
+
+#[allow(
+    unreachable_pub,
+    clippy::all,
+    clippy::unwrap_used,
+    reason = "generated code"
+)]
+pub(crate) mod pb {
+    tonic::include_proto!("holdfast.link");
+}
+
+impl From<Frame<ToWorker>> for pb::ToWorker {
+    fn from(mut frame: Frame<ToWorker>) -> Self {
+        use pb::to_worker::Kind;
+        let (id, remaining) = (*frame.message.id_mut(), frame.remaining as u64);
+        let digest = |space: ContentId| Bytes::copy_from_slice(space.digest());
+        let kind = Some(match frame.message {
+            ToWorker::Lookup { space, .. } => Kind::Lookup(pb::Lookup {
+                space: digest(space),
+            }),
+            ToWorker::Admit {
+                space,
+                peer,
+                read_key,
+                address,
+                ..
+            } => Kind::Admit(pb::Admit {
+                space: digest(space),
+                peer: peer.to_string(),
+                read_key: read_key.map(|key| key.to_string()),
+                address,
+            }),
+            ToWorker::Message { bytes: data, .. } => {
+                Kind::Message(pb::Fragment { data, remaining })
+            }
+            ToWorker::Credit { bytes, .. } => Kind::Credit(pb::Credit { bytes }),
+            ToWorker::Oversized { .. } => Kind::Oversized(pb::Empty {}),
+            ToWorker::Closed { .. } => Kind::Closed(pb::Empty {}),
+        });
+        Self { id, kind }
+    }
+}
+
+impl pb::ToWorker {
+    /// `None` for an unknown kind or an invalid field. Neither ends the session, which other
+    /// connections share.
+    pub(crate) fn into_frame(self) -> Option<Frame<ToWorker>> {
+        use pb::to_worker::Kind;
+        let (connection, mut remaining) = (ConnectionId(self.id), 0);
+        let space = |digest: &[u8]| digest.try_into().ok().map(ContentId::from_digest);
+        let message = match self.kind? {
+            Kind::Lookup(lookup) => ToWorker::Lookup {
+                request: self.id,
+                space: space(&lookup.space)?,
+            },
+            Kind::Admit(admit) => ToWorker::Admit {
+                connection,
+                space: space(&admit.space)?,
+                peer: Did::parse(&admit.peer).ok()?,
+                read_key: admit.read_key.as_deref().map(Did::parse).transpose().ok()?,
+                address: admit.address,
+            },
+            Kind::Message(fragment) => ToWorker::Message {
+                connection,
+                bytes: fragment.unpack(&mut remaining),
+            },
+            Kind::Credit(pb::Credit { bytes }) => ToWorker::Credit { connection, bytes },
+            Kind::Oversized(_) => ToWorker::Oversized { connection },
+            Kind::Closed(_) => ToWorker::Closed { connection },
+        };
+        Some(Frame { message, remaining })
+    }
+}
+
+impl From<Frame<ToFront>> for pb::ToFront {
+    fn from(mut frame: Frame<ToFront>) -> Self {
+        use pb::to_front::Kind;
+        let (id, remaining) = (*frame.message.id_mut(), frame.remaining as u64);
+        let fragment = |data| pb::Fragment { data, remaining };
+        let kind = Some(match frame.message {
+            ToFront::ReadPolicy { policy, .. } => Kind::ReadPolicy(policy.into()),
+            ToFront::Admitted { .. } => Kind::Admitted(pb::Empty {}),
+            ToFront::Refused { code, .. } => Kind::Refused(pb::Close { code: code.into() }),
+            ToFront::NotOwner { .. } => Kind::NotOwner(pb::Empty {}),
+            ToFront::Send { bytes, .. } => Kind::Send(fragment(bytes)),
+            ToFront::SendPriority { bytes, .. } => Kind::SendPriority(fragment(bytes)),
+            ToFront::Credit { bytes, .. } => Kind::Credit(pb::Credit { bytes }),
+            ToFront::Throttled { is_throttled, .. } => Kind::Throttled(is_throttled),
+            ToFront::Close { code, .. } => Kind::Close(pb::Close { code: code.into() }),
+        });
+        Self { id, kind }
+    }
+}
+
+impl pb::ToFront {
+    /// `None` for an unknown kind or an invalid field.
+    pub(crate) fn into_frame(self) -> Option<Frame<ToFront>> {
+        use pb::to_front::Kind;
+        let (connection, mut remaining) = (ConnectionId(self.id), 0);
+        let message = match self.kind? {
+            Kind::ReadPolicy(policy) => ToFront::ReadPolicy {
+                request: self.id,
+                policy: policy.into(),
+            },
+            Kind::Admitted(_) => ToFront::Admitted { connection },
+            Kind::Refused(close) => ToFront::Refused {
+                connection,
+                code: close.code.try_into().ok()?,
+            },
+            Kind::NotOwner(_) => ToFront::NotOwner { connection },
+            Kind::Send(fragment) => ToFront::Send {
+                connection,
+                bytes: fragment.unpack(&mut remaining),
+            },
+            Kind::SendPriority(fragment) => ToFront::SendPriority {
+                connection,
+                bytes: fragment.unpack(&mut remaining),
+            },
+            Kind::Credit(pb::Credit { bytes }) => ToFront::Credit { connection, bytes },
+            Kind::Throttled(is_throttled) => ToFront::Throttled {
+                connection,
+                is_throttled,
+            },
+            Kind::Close(close) => ToFront::Close {
+                connection,
+                code: close.code.try_into().ok()?,
+            },
+        };
+        Some(Frame { message, remaining })
+    }
+}
+
+impl pb::Fragment {
+    fn unpack(self, remaining: &mut usize) -> Bytes {
+        *remaining = usize::try_from(self.remaining).unwrap_or(usize::MAX);
+        match self.remaining {
+            // A slice would keep the whole receive buffer alive, outside any memory budget.
+            0 => Bytes::copy_from_slice(&self.data),
+            _ => self.data,
+        }
+    }
+}
+
+impl From<ReadPolicy> for pb::ReadPolicy {
+    fn from(policy: ReadPolicy) -> Self {
+        use pb::read_policy::Kind;
+        let kind = match policy {
+            ReadPolicy::NotHosted => Some(Kind::NotHosted(pb::Empty {})),
+            ReadPolicy::Public => Some(Kind::Public(pb::Empty {})),
+            ReadPolicy::Private { read_key } => Some(Kind::ReadKey(read_key.to_string())),
+            ReadPolicy::Unavailable => None,
+        };
+        Self { kind }
+    }
+}
+
+impl From<pb::ReadPolicy> for ReadPolicy {
+    fn from(policy: pb::ReadPolicy) -> Self {
+        use pb::read_policy::Kind;
+        match policy.kind {
+            Some(Kind::NotHosted(_)) => Self::NotHosted,
+            Some(Kind::Public(_)) => Self::Public,
+            Some(Kind::ReadKey(key)) => {
+                Did::parse(&key).map_or(Self::Unavailable, |read_key| Self::Private { read_key })
+            }
+            None => Self::Unavailable,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use prost::Message;
+
+    const DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
+    const DIGEST: &[u8; 32] = &[3; 32];
+    const ID: &[u8] = b"\x08\x07";
+    /// Field 15, which no message defines.
+    const UNKNOWN: &[u8] = b"\x7a\x01x";
+
+    fn check<M, P>(message: M, remaining: usize, golden: &[&[u8]], read: fn(P) -> Option<Frame<M>>)
+    where
+        M: Clone + PartialEq + std::fmt::Debug,
+        P: Message + Default + From<Frame<M>>,
+    {
+        let (frame, golden) = (
+            Frame { message, remaining },
+            [ID, &golden.concat()].concat(),
+        );
+        assert_eq!(P::from(frame.clone()).encode_to_vec(), golden, "{frame:?}");
+        let extended = [&golden, UNKNOWN].concat();
+        assert_eq!(read(P::decode(&*extended).unwrap()), Some(frame));
+    }
+
+    /// Changing these bytes breaks rolling upgrades.
+    #[test]
+    #[rustfmt::skip]
+    fn the_encoding_is_stable_and_ignores_unknown_fields() {
+        let (connection, request, space) = (ConnectionId(7), 7, ContentId::from_digest(*DIGEST));
+        let (peer, did, hi) = (Did::parse(DID).unwrap(), DID.as_bytes(), || Bytes::from("hi"));
+        let admit = |read_key, address| ToWorker::Admit { connection, space, peer, read_key, address };
+        let read = pb::ToWorker::into_frame;
+        check(ToWorker::Lookup { request, space }, 0, &[b"\x12\x22\x0a\x20", DIGEST], read);
+        check(admit(None, 1), 0, &[b"\x1a\x66\x0a\x20", DIGEST, b"\x12\x39", did, b"\x21\x01", &[0; 7]], read);
+        check(admit(Some(peer), 0), 0, &[b"\x1a\x98\x01\x0a\x20", DIGEST, b"\x12\x39", did, b"\x1a\x39", did], read);
+        check(ToWorker::Message { connection, bytes: hi() }, 5, &[b"\x22\x06\x0a\x02hi\x10\x05"], read);
+        check(ToWorker::Credit { connection, bytes: 9 }, 0, &[b"\x2a\x02\x08\x09"], read);
+        check(ToWorker::Oversized { connection }, 0, &[b"\x32\x00"], read);
+        check(ToWorker::Closed { connection }, 0, &[b"\x3a\x00"], read);
+
+        let policy = |policy| ToFront::ReadPolicy { request, policy };
+        let read = pb::ToFront::into_frame;
+        check(policy(ReadPolicy::Unavailable), 0, &[b"\x12\x00"], read);
+        check(policy(ReadPolicy::NotHosted), 0, &[b"\x12\x02\x0a\x00"], read);
+        check(policy(ReadPolicy::Public), 0, &[b"\x12\x02\x12\x00"], read);
+        check(policy(ReadPolicy::Private { read_key: peer }), 0, &[b"\x12\x3b\x1a\x39", did], read);
+        check(ToFront::Admitted { connection }, 0, &[b"\x1a\x00"], read);
+        check(ToFront::Refused { connection, code: 1013 }, 0, &[b"\x22\x03\x08\xf5\x07"], read);
+        check(ToFront::NotOwner { connection }, 0, &[b"\x2a\x00"], read);
+        check(ToFront::Send { connection, bytes: hi() }, 0, &[b"\x32\x04\x0a\x02hi"], read);
+        check(ToFront::SendPriority { connection, bytes: hi() }, 5, &[b"\x3a\x06\x0a\x02hi\x10\x05"], read);
+        check(ToFront::Credit { connection, bytes: 9 }, 0, &[b"\x42\x02\x08\x09"], read);
+        check(ToFront::Throttled { connection, is_throttled: false }, 0, &[b"\x48\x00"], read);
+        check(ToFront::Close { connection, code: 1013 }, 0, &[b"\x52\x03\x08\xf5\x07"], read);
+    }
+
+    #[test]
+    fn unknown_kinds_are_skipped_and_an_unknown_policy_admits_no_peer() {
+        assert_eq!(pb::ToWorker::decode(UNKNOWN).unwrap().into_frame(), None);
+        assert_eq!(pb::ToFront::decode(UNKNOWN).unwrap().into_frame(), None);
+        let policy = pb::ReadPolicy::decode(UNKNOWN).unwrap();
+        assert_eq!(ReadPolicy::from(policy), ReadPolicy::Unavailable);
+    }
+}

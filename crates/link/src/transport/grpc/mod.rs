@@ -1,0 +1,61 @@
+//! Sessions between processes: one bidirectional gRPC stream over mutual TLS.
+
+mod client;
+pub(crate) mod credentials;
+mod server;
+#[cfg(test)]
+mod tests;
+
+use std::error::Error;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use tonic::Status;
+use tonic::metadata::MetadataMap;
+
+pub use client::{ConnectError, connect};
+pub use server::serve;
+
+/// The supported protocol versions. The range must overlap the previous release's.
+const VERSIONS: RangeInclusive<u32> = 1..=1;
+const MIN_VERSION_KEY: &str = "link-min-version";
+const MAX_VERSION_KEY: &str = "link-max-version";
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A ping is sent after this long without incoming data.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// Long enough to outlast CPU throttling and several TCP retransmissions.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Bytes in flight, which an urgent message can no longer overtake.
+const STREAM_WINDOW: u32 = 1 << 20;
+/// `h2` treats many unread small frames as an attack, with a threshold proportional to this
+/// window. This size allows for a stream window full of the smallest messages.
+const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
+
+fn advertise(versions: RangeInclusive<u32>, metadata: &mut MetadataMap) {
+    metadata.insert(MIN_VERSION_KEY, (*versions.start()).into());
+    metadata.insert(MAX_VERSION_KEY, (*versions.end()).into());
+}
+
+/// The highest version that both ends support.
+fn negotiate(peer: &MetadataMap) -> Result<u32, Status> {
+    let read = |key| peer.get(key)?.to_str().ok()?.parse::<u32>().ok();
+    let (min, max) = read(MIN_VERSION_KEY)
+        .zip(read(MAX_VERSION_KEY))
+        .unwrap_or_default();
+    let common = VERSIONS.rev().find(|version| (min..=max).contains(version));
+    common.ok_or_else(|| {
+        Status::failed_precondition(format!(
+            "link versions {min}..={max} and {VERSIONS:?} do not overlap; upgrade one release at a time"
+        ))
+    })
+}
+
+/// The outer errors of tonic and hyper say little more than "transport error".
+fn root_cause(mut error: &dyn Error) -> String {
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error.to_string()
+}

@@ -1,0 +1,4 @@
+//! The transports that carry a session.
+
+pub mod grpc;
+pub(crate) mod local;

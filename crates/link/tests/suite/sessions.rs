@@ -1,0 +1,401 @@
+//! Routing, fairness, memory limits and failure, on both transports.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use link::{
+    ConnectionId, Credentials, FrontEnd, LINK_QUEUE, MAX_MESSAGE_BYTES, Multiplexer, ReadPolicy,
+    ToFront, ToWorker, TrySendError, WorkerEnd, grpc,
+};
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+const MIB: usize = 1 << 20;
+const SPACE: ContentId = ContentId::from_digest([3; 32]);
+const A: ConnectionId = ConnectionId(1001);
+const B: ConnectionId = ConnectionId(1002);
+
+#[derive(Clone, Copy)]
+enum Transport {
+    Local,
+    Grpc,
+}
+use Transport::{Grpc, Local};
+
+struct Worker {
+    end: WorkerEnd,
+    multiplexer: Multiplexer,
+    address: String,
+    shutdown: CancellationToken,
+    server: JoinHandle<()>,
+}
+
+fn credentials() -> Credentials {
+    Credentials::derive(b"host").unwrap()
+}
+
+async fn listen() -> (String, TcpListener) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    (listener.local_addr().unwrap().to_string(), listener)
+}
+
+impl Worker {
+    async fn start(message_memory: usize) -> Worker {
+        let (multiplexer, end) = Multiplexer::with_message_memory(message_memory);
+        let ((address, listener), shutdown) = (listen().await, CancellationToken::new());
+        let server = grpc::serve(
+            listener,
+            &credentials(),
+            multiplexer.clone(),
+            shutdown.clone(),
+        );
+        Worker {
+            end,
+            multiplexer,
+            address,
+            shutdown,
+            server: tokio::spawn(server),
+        }
+    }
+
+    async fn connect(&self, transport: Transport) -> FrontEnd {
+        match transport {
+            Local => self.multiplexer.connect_local(),
+            Grpc => grpc::connect(&self.address, &credentials()).await.unwrap(),
+        }
+    }
+
+    /// Returns the worker's id for the connection.
+    async fn admit(&mut self, front: &FrontEnd, connection: ConnectionId) -> ConnectionId {
+        let peer = Did::parse("did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd").unwrap();
+        let admit = ToWorker::Admit {
+            connection,
+            space: SPACE,
+            peer,
+            read_key: None,
+            address: 1,
+        };
+        front.send(admit).await.unwrap();
+        match self.end.recv().await {
+            Some(ToWorker::Admit { connection, .. }) => connection,
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+fn send<S, R>(end: &link::End<S, R>, messages: impl IntoIterator<Item = S>) {
+    for message in messages {
+        assert!(end.try_send(message).is_ok());
+    }
+}
+
+async fn expect<S, R: PartialEq + std::fmt::Debug>(
+    end: &mut link::End<S, R>,
+    messages: impl IntoIterator<Item = R>,
+) {
+    for expected in messages {
+        let received = end.recv().await.unwrap();
+        assert!(
+            received == expected,
+            "{:.200} != {:.200}",
+            format!("{received:?}"),
+            format!("{expected:?}")
+        );
+    }
+}
+
+/// The period is prime, so that misplaced fragments change the contents.
+fn payload(length: usize) -> Bytes {
+    Bytes::from(Vec::from_iter(0..251).repeat(length / 251 + 1)).slice(..length)
+}
+
+fn upload(connection: ConnectionId, length: usize) -> ToWorker {
+    ToWorker::Message {
+        connection,
+        bytes: payload(length),
+    }
+}
+
+fn download(connection: ConnectionId, length: usize) -> ToFront {
+    ToFront::Send {
+        connection,
+        bytes: payload(length),
+    }
+}
+
+fn priority(connection: ConnectionId, length: usize) -> ToFront {
+    ToFront::SendPriority {
+        connection,
+        bytes: payload(length),
+    }
+}
+
+fn credit(connection: ConnectionId, bytes: u32) -> ToFront {
+    ToFront::Credit { connection, bytes }
+}
+
+fn close(connection: ConnectionId, code: u16) -> ToFront {
+    ToFront::Close { connection, code }
+}
+
+fn closed(connection: ConnectionId) -> ToWorker {
+    ToWorker::Closed { connection }
+}
+
+#[tokio::test]
+async fn front_ends_may_use_the_same_ids_and_fail_independently() {
+    let mut worker = Worker::start(MIB).await;
+    let mut sessions = Vec::new();
+    for (transport, policy) in [
+        (Local, ReadPolicy::Public),
+        (Grpc, ReadPolicy::NotHosted),
+        (Grpc, ReadPolicy::Unavailable),
+    ] {
+        let front = worker.connect(transport).await;
+        send(
+            &front,
+            [ToWorker::Lookup {
+                request: A.0,
+                space: SPACE,
+            }],
+        );
+        let Some(ToWorker::Lookup { request, .. }) = worker.end.recv().await else {
+            panic!("expected a lookup");
+        };
+        sessions.push((worker.admit(&front, A).await, front, request, policy));
+    }
+    for (a, mut front, request, policy) in sessions {
+        let answer = |request| ToFront::ReadPolicy { request, policy };
+        send(&worker.end, [answer(request)]);
+        send(&worker.end, (0..200).map(|n| download(a, n * 71)));
+        expect(&mut front, [answer(A.0)]).await;
+        expect(&mut front, (0..200).map(|n| download(A, n * 71))).await;
+        send(&front, (0..50).map(|n| upload(A, n << 10)));
+        drop(front);
+        expect(&mut worker.end, (0..50).map(|n| upload(a, n << 10))).await;
+        expect(&mut worker.end, [closed(a)]).await;
+    }
+    worker.shutdown.cancel();
+    drop(worker.multiplexer);
+    assert_eq!(worker.end.recv().await, None);
+}
+
+#[tokio::test]
+async fn a_large_message_delays_only_its_own_connections_ordinary_data() {
+    let mut worker = Worker::start(64 * MIB).await;
+    let mut front = worker.connect(Grpc).await;
+    let (a, b) = (worker.admit(&front, A).await, worker.admit(&front, B).await);
+    let large = MAX_MESSAGE_BYTES;
+
+    send(
+        &worker.end,
+        [download(a, large), download(a, 1), download(b, MIB)],
+    );
+    expect(&mut front, [download(B, MIB)]).await;
+    // The large message is now partly sent.
+    send(
+        &worker.end,
+        [
+            priority(a, MIB),
+            credit(a, 1),
+            close(a, 1001),
+            priority(a, 2),
+        ],
+    );
+    expect(&mut front, [credit(A, 1), priority(A, MIB)]).await;
+    expect(
+        &mut front,
+        [download(A, large), download(A, 1), close(A, 1001)],
+    )
+    .await;
+
+    let credit = |connection| ToWorker::Credit {
+        connection,
+        bytes: 1,
+    };
+    send(&front, [upload(A, large), upload(A, 1), upload(B, MIB)]);
+    expect(&mut worker.end, [upload(b, MIB)]).await;
+    send(&front, [credit(A), closed(A)]);
+    expect(
+        &mut worker.end,
+        [credit(a), upload(a, large), upload(a, 1), closed(a)],
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_second_admission_receives_nothing_from_the_first() {
+    for transport in [Local, Grpc] {
+        let mut worker = Worker::start(MIB).await;
+        let mut front = worker.connect(transport).await;
+        let old = worker.admit(&front, A).await;
+        send(
+            &worker.end,
+            [ToFront::NotOwner { connection: old }, download(old, MIB)],
+        );
+        send(&front, [closed(A)]);
+        expect(&mut worker.end, [closed(old)]).await;
+        let new = worker.admit(&front, A).await;
+        send(&worker.end, [close(old, 1011), download(new, 3)]);
+        expect(&mut front, [download(A, 3)]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_stalled_front_end_blocks_no_other_and_its_queue_is_bounded() {
+    for transport in [Local, Grpc] {
+        let mut worker = Worker::start(MIB).await;
+        let mut stalled = worker.connect(transport).await;
+        let mut healthy = worker.connect(transport).await;
+        let (heavy, light) = (
+            worker.admit(&stalled, A).await,
+            worker.admit(&stalled, B).await,
+        );
+        let other = worker.admit(&healthy, A).await;
+        for _ in 0..8 {
+            send(
+                &worker.end,
+                [
+                    download(heavy, MIB),
+                    download(light, 1),
+                    download(other, MIB),
+                ],
+            );
+            expect(&mut healthy, [download(A, MIB)]).await;
+        }
+        expect(&mut worker.end, [closed(heavy)]).await;
+        let mut received = Vec::new();
+        while !received.contains(&close(A, 1013))
+            || received.iter().filter(|it| **it == download(B, 1)).count() < 8
+        {
+            received.push(stalled.recv().await.unwrap());
+        }
+        // With no data left to drop, the session ends.
+        send(&worker.end, (0..20_000).map(|_| credit(light, 1)));
+        expect(&mut worker.end, [closed(light)]).await;
+        assert_eq!(stalled.recv().await, None);
+    }
+}
+
+#[tokio::test]
+async fn unprocessed_messages_are_bounded_across_front_ends() {
+    let mut worker = Worker::start(500).await;
+    let (mut first, second) = (worker.connect(Grpc).await, worker.connect(Local).await);
+    let (heavy, light) = (
+        worker.admit(&first, A).await,
+        worker.admit(&second, A).await,
+    );
+    send(&first, [upload(A, 600)]);
+    expect(&mut worker.end, [upload(heavy, 600)]).await;
+    for length in [400, 400, 401] {
+        send(&second, [upload(A, length)]);
+        expect(&mut worker.end, [upload(light, length)]).await;
+        send(
+            &worker.end,
+            [credit(light, length as u32), download(heavy, 1)],
+        );
+        let reply = if length > 400 {
+            close(A, 1013)
+        } else {
+            download(A, 1)
+        };
+        expect(&mut first, [reply]).await;
+    }
+    expect(&mut worker.end, [closed(heavy)]).await;
+    send(&first, [upload(A, 1), closed(A)]);
+    worker.admit(&first, B).await;
+}
+
+#[tokio::test]
+async fn a_backlogged_front_end_drops_the_messages_of_closed_connections() {
+    let mut worker = Worker::start(64 * MIB).await;
+    let front = worker.connect(Grpc).await;
+    let a = worker.admit(&front, A).await;
+    send(&front, vec![upload(A, MAX_MESSAGE_BYTES); 3]);
+    send(&front, [closed(A)]);
+    expect(&mut worker.end, [closed(a)]).await;
+}
+
+#[tokio::test]
+async fn a_backlog_of_tiny_frames_does_not_end_the_session() {
+    let mut worker = Worker::start(64 * MIB).await;
+    let mut front = worker.connect(Grpc).await;
+    let a = worker.admit(&front, A).await;
+    for n in 0..10_000 {
+        send(&worker.end, [credit(a, n)]);
+        // Prevents batching.
+        tokio::task::yield_now().await;
+    }
+    expect(&mut front, (0..10_000).map(|n| credit(A, n))).await;
+}
+
+#[tokio::test]
+async fn queued_messages_are_delivered_before_the_session_ends() {
+    for (transport, drops_worker) in [(Local, true), (Grpc, true), (Grpc, false)] {
+        let mut worker = Worker::start(64 * MIB).await;
+        let mut front = worker.connect(transport).await;
+        let a = worker.admit(&front, A).await;
+        let last = |id| [download(id, 4 * MIB), download(id, 1), close(id, 1001)];
+        send(&front, [upload(A, MAX_MESSAGE_BYTES)]);
+        send(&worker.end, last(a));
+        match drops_worker {
+            true => drop(worker.end),
+            false => worker.shutdown.cancel(),
+        }
+        expect(&mut front, last(A)).await;
+        assert_eq!(front.recv().await, None);
+        assert_eq!(front.send(closed(A)).await, Err(link::LinkDown));
+        worker.shutdown.cancel();
+        worker.server.await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn both_ends_detect_a_partition_and_tolerate_a_pause() {
+    let mut worker = Worker::start(64 * MIB).await;
+    let mut sessions = Vec::new();
+    for outage in [2, 3600, 3600].map(Duration::from_secs) {
+        let ((address, proxy), freeze) = (listen().await, CancellationToken::new());
+        let mut server = TcpStream::connect(&worker.address).await.unwrap();
+        let frozen = freeze.clone();
+        tokio::spawn(async move {
+            let (mut client, _) = proxy.accept().await.unwrap();
+            let mut copy = std::pin::pin!(tokio::io::copy_bidirectional(&mut client, &mut server));
+            if frozen.run_until_cancelled(&mut copy).await.is_none() {
+                tokio::time::sleep(outage).await;
+                let _ = copy.await;
+            }
+        });
+        let front = grpc::connect(&address, &credentials()).await.unwrap();
+        sessions.push((worker.admit(&front, A).await, front));
+        freeze.cancel();
+    }
+    let [mut paused, mut idle, mut busy] = sessions.try_into().unwrap();
+    send(
+        &worker.end,
+        [paused.0, busy.0].map(|id| download(id, 8 * MIB)),
+    );
+    send(&busy.1, [upload(A, 8 * MIB)]);
+    assert_eq!((idle.1.recv().await, busy.1.recv().await), (None, None));
+    let lost = [worker.end.recv().await, worker.end.recv().await];
+    assert!(lost.contains(&Some(closed(idle.0))) && lost.contains(&Some(closed(busy.0))));
+    expect(&mut paused.1, [download(A, 8 * MIB)]).await;
+}
+
+#[tokio::test]
+async fn try_send_returns_the_message_if_the_link_is_full_or_down() {
+    let (front, worker) = link::pair();
+    send(&front, vec![closed(A); LINK_QUEUE]);
+    assert_eq!(
+        front.try_send(closed(B)),
+        Err(TrySendError::Full(closed(B)))
+    );
+    drop(worker);
+    assert_eq!(
+        front.try_send(closed(B)),
+        Err(TrySendError::Down(closed(B)))
+    );
+}
