@@ -95,6 +95,8 @@ async fn a_worker_that_sends_beyond_the_window_loses_the_connection() {
     let (mut client, connection) = host.admitted(2).await;
     for _ in 0..3 {
         host.worker.send(connection, vec![0; 16 << 20]).await;
+        // The first message must be partly written before the next exceeds the window.
+        client.stream.peek(&mut [0]).await.unwrap();
     }
     // The client reads nothing until the host starts closing.
     let closed = host.metrics.closes.with_label_values(&["1011"]);
