@@ -154,6 +154,16 @@ pub struct LimitsConfig {
     )]
     pub hello_seconds: u32,
 
+    /// Seconds beyond `lease-seconds` that a handshake waits for its space's worker before it is
+    /// closed with `1013`
+    #[arg(
+        id = "limits.hold-seconds",
+        long = "limits-hold-seconds",
+        value_name = "SECONDS",
+        default_value_t = 45
+    )]
+    pub hold_seconds: u32,
+
     /// Seconds between two pings. A socket silent for two of them is ended
     #[arg(
         id = "limits.ping-seconds",

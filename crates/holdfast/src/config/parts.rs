@@ -23,7 +23,7 @@ impl Config {
             suspended: SuspendedAddresses::default(),
             hide_read_key: !self.challenge_read_key,
             limits: limits(&self.limits),
-            waits: waits(&self.limits),
+            waits: waits(&self.limits, seconds(self.lease_seconds)),
         }
     }
 
@@ -105,10 +105,11 @@ fn limits(limits: &LimitsConfig) -> Limits {
     }
 }
 
-fn waits(limits: &LimitsConfig) -> Waits {
+fn waits(limits: &LimitsConfig, lease: Duration) -> Waits {
     Waits {
         headers: seconds(limits.header_seconds),
         hello: seconds(limits.hello_seconds),
+        hold: lease + seconds(limits.hold_seconds),
         ping: seconds(limits.ping_seconds),
         arrival: seconds(limits.arrival_seconds),
         stalled: seconds(limits.stalled_seconds),
