@@ -42,7 +42,7 @@ pub struct FrontConfig {
     /// Resource limits.
     pub limits: Limits,
     /// Timeouts and intervals.
-    pub waits: Waits,
+    pub timeouts: Timeouts,
 }
 
 /// Resource limits of one front-end.
@@ -74,7 +74,7 @@ pub struct Limits {
     /// one closes with `1009`.
     pub message: usize,
     /// Minimum sustained rate, in bytes per second, at which a peer must read its output. See
-    /// [`Waits::stalled`].
+    /// [`Timeouts::stalled`].
     pub min_send_rate: u32,
     /// Budget in bytes for buffered messages. Above it, reading pauses, upgrades get `503`, and the
     /// address with the most incomplete or unread messages loses sockets.
@@ -89,7 +89,7 @@ pub struct Limits {
 
 /// Timeouts and intervals of a front-end.
 #[derive(Clone, Copy, Debug)]
-pub struct Waits {
+pub struct Timeouts {
     /// Timeout for a request's headers; then `408`.
     pub headers: Duration,
     /// Maximum age of an HTTP connection. A request in progress gets the same time again to finish.
@@ -151,7 +151,7 @@ impl Default for Limits {
     }
 }
 
-impl Default for Waits {
+impl Default for Timeouts {
     fn default() -> Self {
         Self {
             headers: Duration::from_secs(10),

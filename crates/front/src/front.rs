@@ -80,13 +80,13 @@ impl FrontHandle {
     /// Shuts down gracefully (04 §7.4). `/health` and upgrades on new connections get `503`, and
     /// sockets close with `1001` after their queued output.
     ///
-    /// Accepted handshakes have [`Waits::grace`](crate::Waits::grace) to finish. Connections that
-    /// remain after [`Waits::drain`](crate::Waits::drain) are aborted. Link sessions end last.
+    /// Accepted handshakes have [`Timeouts::grace`](crate::Timeouts::grace) to finish. Connections that
+    /// remain after [`Timeouts::drain`](crate::Timeouts::drain) are aborted. Link sessions end last.
     pub async fn shutdown(mut self) {
         self.shared.enter(Phase::Draining);
         self.shared.sockets.close_admitted();
         self.connections.close();
-        let drain = self.shared.waits.drain;
+        let drain = self.shared.timeouts.drain;
         if timeout(drain, self.connections.wait()).await.is_err() {
             self.shared.enter(Phase::Stopped);
             self.connections.wait().await;
@@ -126,7 +126,7 @@ async fn accept<L>(mut listener: L, shared: Arc<Shared>, router: Router, connect
 where
     L: Listener<Addr = SocketAddr>,
 {
-    let rejector = Rejector::new(shared.waits.retry_after);
+    let rejector = Rejector::new(shared.timeouts.retry_after);
     loop {
         let (io, from) = listener.accept().await;
         let Ok(permit) = Arc::clone(&shared.http_connections).try_acquire_owned() else {

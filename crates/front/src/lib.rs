@@ -18,7 +18,7 @@ mod routing;
 mod shared;
 mod websocket;
 
-pub use crate::config::{FrontConfig, HostIdentity, Limits, Waits};
+pub use crate::config::{FrontConfig, HostIdentity, Limits, Timeouts};
 pub use crate::front::{Front, FrontHandle};
 pub use crate::http::listener::tcp;
 pub use crate::http::proxy::{ProxyRange, ProxyRangeError, TrustedProxy};

@@ -1,6 +1,6 @@
 //! State shared by a front-end's tasks.
 
-use crate::config::{FrontConfig, HostIdentity, Limits, Waits};
+use crate::config::{FrontConfig, HostIdentity, Limits, Timeouts};
 use crate::connection::verifier::Verifier;
 use crate::http::proxy::TrustedProxy;
 use crate::limits::address::AddressHasher;
@@ -26,7 +26,7 @@ pub(crate) enum Phase {
 
 pub(crate) struct Shared {
     pub(crate) limits: Limits,
-    pub(crate) waits: Waits,
+    pub(crate) timeouts: Timeouts,
     pub(crate) trusted_proxy: Option<TrustedProxy>,
     pub(crate) suspended: SuspendedAddresses,
     pub(crate) hide_read_key: bool,
@@ -53,7 +53,7 @@ impl Shared {
         let limits = config.limits;
         Self {
             limits,
-            waits: config.waits,
+            timeouts: config.timeouts,
             trusted_proxy: config.trusted_proxy.clone(),
             suspended: config.suspended.clone(),
             hide_read_key: config.hide_read_key,
@@ -77,7 +77,7 @@ impl Shared {
     /// Waits for shutdown, and then for the time that an accepted handshake has to finish.
     pub(crate) async fn shutdown_grace_elapsed(&self) {
         self.reached(Phase::Draining).await;
-        tokio::time::sleep(self.waits.grace.min(self.waits.drain / 2)).await;
+        tokio::time::sleep(self.timeouts.grace.min(self.timeouts.drain / 2)).await;
     }
 
     pub(crate) fn phase(&self) -> Phase {

@@ -71,14 +71,14 @@ where
     let send_timeout = match end {
         Disconnect::Close {
             after_output: true, ..
-        } => peer.shared.waits.stalled,
-        _ => peer.shared.waits.close,
+        } => peer.shared.timeouts.stalled,
+        _ => peer.shared.timeouts.close,
     };
     let sent = timeout(send_timeout, flush(peer, &mut answered)).await;
     if !matches!(sent, Ok(Ok(()))) {
         return;
     }
-    let _ = timeout(peer.shared.waits.close, async {
+    let _ = timeout(peer.shared.timeouts.close, async {
         if peer.socket.is_faulted() {
             // The peer's close frame cannot be parsed after a framing error, so half-close and wait
             // for EOF.

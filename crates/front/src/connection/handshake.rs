@@ -57,7 +57,7 @@ where
 {
     let shared = Arc::clone(&peer.shared);
     let router = &shared.router;
-    let deadline = Instant::now() + shared.waits.hold;
+    let deadline = Instant::now() + shared.timeouts.hold;
 
     // Steps 1 and 2.
     let Target::Peer { space: requested } = Target::read(target) else {
@@ -76,7 +76,7 @@ where
     peer.socket.queue_text(challenge);
 
     // Steps 3 and 4.
-    let hello = match first_message(peer, shared.waits.hello).await? {
+    let hello = match first_message(peer, shared.timeouts.hello).await? {
         Incoming::Text(text) => read_hello(Frame::Text(&text)),
         _ => Err(Close::ExpectedHello),
     };

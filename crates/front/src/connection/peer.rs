@@ -1,6 +1,6 @@
 //! One socket's event loop, with its timeouts, rate limits and memory accounting.
 
-use crate::config::Waits;
+use crate::config::Timeouts;
 use crate::connection::mailbox::CloseCommand;
 use crate::limits::memory::{MemoryShare, MemoryUsage};
 use crate::limits::rate::TokenBucket;
@@ -143,7 +143,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             socket: Socket::new(io, unread, limits.handshake_message),
             early_message: None,
             credit: 0,
-            heartbeat: Heartbeat::new(now, shared.waits.ping),
+            heartbeat: Heartbeat::new(now, shared.timeouts.ping),
             receive_timer: None,
             send_timer: None,
             read_bytes: TokenBucket::full(limits.read_bytes, now),
@@ -310,7 +310,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     fn record_write(&mut self, now: Instant, sent: WriteProgress) {
-        let Waits { stalled, .. } = self.shared.waits;
+        let Timeouts { stalled, .. } = self.shared.timeouts;
         if let Some(send_timer) = &mut self.send_timer {
             let min_rate = self.shared.limits.min_send_rate;
             send_timer.record_write(now, sent.bytes, stalled, min_rate);
@@ -331,12 +331,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     fn check_timeouts(&mut self, now: Instant) -> Result<(), Disconnect> {
-        let Waits {
+        let Timeouts {
             ping,
             arrival,
             stalled,
             ..
-        } = self.shared.waits;
+        } = self.shared.timeouts;
         match self.heartbeat.tick(now, ping) {
             HeartbeatAction::Wait => {}
             HeartbeatAction::Ping => self.socket.queue_ping(),
@@ -367,12 +367,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
 
     /// When to call [`check_timeouts`](Self::check_timeouts) next.
     fn next_deadline(&self, may_read: bool) -> Instant {
-        let waits = &self.shared.waits;
+        let timeouts = &self.shared.timeouts;
         let mut next = self.heartbeat.due();
         if let Some((_, message)) = &self.receive_timer
             && may_read
         {
-            next = next.min(message.deadline(waits.arrival));
+            next = next.min(message.deadline(timeouts.arrival));
         }
         if let Some(send_timer) = &self.send_timer {
             next = next.min(send_timer.deadline());
@@ -450,7 +450,7 @@ mod tests {
     /// How a socket ends if its peer reads `piece` bytes every 10 ms; `None` if it survives.
     async fn outcome_for_reader(piece: usize) -> Option<Disconnect> {
         let mut config = FrontConfig::default();
-        config.waits.stalled = Duration::from_millis(500);
+        config.timeouts.stalled = Duration::from_millis(500);
         config.limits.min_send_rate = 10_000;
         // The pipe buffers only one read.
         let (io, mut client) = duplex(piece);

@@ -60,7 +60,7 @@ where
     // The worker's last acknowledgements may still be in flight. It gets no further requests,
     // because it would answer them under access rules that the new owner may have changed.
     drop(ahead);
-    let deadline = Instant::now() + peer.shared.waits.grace;
+    let deadline = Instant::now() + peer.shared.timeouts.grace;
     loop {
         if let Err(end) = peer.next_event(false, 0, None, Some(deadline)).await {
             return end;

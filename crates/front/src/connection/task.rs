@@ -67,7 +67,7 @@ where
     } else if is(Close::TooBig) {
         let connection = route.id();
         let report = route.link().send(ToWorker::Oversized { connection });
-        let _ = Box::pin(timeout(peer.shared.waits.grace, report)).await;
+        let _ = Box::pin(timeout(peer.shared.timeouts.grace, report)).await;
     }
     end
 }

@@ -118,7 +118,7 @@ pub(crate) async fn serve_http<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let header_timeout = shared.waits.headers;
+    let header_timeout = shared.timeouts.headers;
     let connection = Arc::new(Connection {
         shared: Arc::clone(&shared),
         router,
@@ -143,7 +143,7 @@ where
             shared.shutdown_grace_elapsed().await;
         }
     };
-    let max_age = shared.waits.http;
+    let max_age = shared.timeouts.http;
     let ended = tokio::select! {
         ended = poll_fn(|cx| conn.poll_without_shutdown(cx)) => Some(ended),
         () = async {
@@ -287,7 +287,7 @@ impl Connection {
         let mut response = refusal(status);
         let extensions = response.extensions_mut();
         extensions.insert(ReasonPhrase::from_static(reason.as_bytes()));
-        let seconds = self.shared.waits.retry_after.as_secs();
+        let seconds = self.shared.timeouts.retry_after.as_secs();
         response
             .headers_mut()
             .insert(RETRY_AFTER, HeaderValue::from(seconds));

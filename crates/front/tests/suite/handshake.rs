@@ -168,7 +168,7 @@ async fn an_invalid_hello_closes_4002() {
 
 #[tokio::test]
 async fn a_hello_timeout_closes_4008_despite_other_traffic() {
-    let host = Host::start(|config| config.waits.hello = Duration::from_millis(200)).await;
+    let host = Host::start(|config| config.timeouts.hello = Duration::from_millis(200)).await;
     let mut client = host.dial(&public_space().to_string()).await;
     client.challenge().await;
     client.send(FIN | PING, b"still here").await;
@@ -207,7 +207,7 @@ async fn an_unanswered_lookup_or_admission_closes_1013() {
             ..Behavior::default()
         };
         let configure = |config: &mut front::FrontConfig| {
-            config.waits.hold = Duration::from_millis(200);
+            config.timeouts.hold = Duration::from_millis(200);
             config.hide_read_key = true;
         };
         let host = Host::with(configure, behavior).await;

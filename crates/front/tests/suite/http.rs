@@ -160,7 +160,7 @@ async fn a_target_or_headers_over_the_limit_are_refused() {
 
 #[tokio::test]
 async fn a_header_timeout_gets_408() {
-    let host = Host::start(|config| config.waits.headers = Duration::from_millis(200)).await;
+    let host = Host::start(|config| config.timeouts.headers = Duration::from_millis(200)).await;
     let mut stream = TcpStream::connect(host.address).await.unwrap();
     stream
         .write_all(b"GET /health HTTP/1.1\r\nX-Slow: ")
@@ -296,7 +296,7 @@ async fn http_connections_are_limited_per_address_except_for_proxies() {
 #[tokio::test]
 async fn a_client_that_does_not_read_its_response_is_dropped() {
     let host = Host::start(|config| {
-        config.waits.http = Duration::from_millis(200);
+        config.timeouts.http = Duration::from_millis(200);
         let route = get(|| async { vec![b'x'; 32 << 20] });
         config.extra_routes = Some(Router::new().route("/large", route));
         config.limits.http_connections = 1;

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 #[tokio::test]
 async fn shutdown_closes_1001_after_queued_output() {
-    let mut host = Host::start(|config| config.waits.grace = Duration::from_millis(50)).await;
+    let mut host = Host::start(|config| config.timeouts.grace = Duration::from_millis(50)).await;
     let (mut admitted, connection) = host.admitted(2).await;
     let mut unadmitted = host.dial(&public_space().to_string()).await;
     unadmitted.challenge().await;
@@ -33,7 +33,7 @@ async fn shutdown_closes_1001_after_queued_output() {
 
 #[tokio::test]
 async fn health_and_new_upgrades_get_503_during_shutdown() {
-    let mut host = Host::start(|config| config.waits.close = Duration::from_secs(10)).await;
+    let mut host = Host::start(|config| config.timeouts.close = Duration::from_secs(10)).await;
     // An unanswered close frame keeps the shutdown in progress.
     let (mut unresponsive, _) = host.admitted(2).await;
     let shutdown = tokio::spawn(host.handle.shutdown());
@@ -52,9 +52,9 @@ async fn health_and_new_upgrades_get_503_during_shutdown() {
 #[tokio::test]
 async fn the_drain_timeout_aborts_remaining_sockets() {
     let mut host = Host::start(|config| {
-        config.waits.drain = Duration::from_millis(200);
-        config.waits.close = Duration::from_secs(3600);
-        config.waits.stalled = Duration::from_secs(3600);
+        config.timeouts.drain = Duration::from_millis(200);
+        config.timeouts.close = Duration::from_secs(3600);
+        config.timeouts.stalled = Duration::from_secs(3600);
     })
     .await;
     let (unresponsive, connection) = host.admitted(2).await;
@@ -69,8 +69,8 @@ async fn the_drain_timeout_aborts_remaining_sockets() {
 #[tokio::test]
 async fn connections_accepted_before_shutdown_are_welcomed_and_then_closed() {
     let mut host = Host::start(|config| {
-        config.waits.grace = TIMEOUT;
-        config.waits.drain = 2 * TIMEOUT;
+        config.timeouts.grace = TIMEOUT;
+        config.timeouts.drain = 2 * TIMEOUT;
     })
     .await;
     let space = public_space();

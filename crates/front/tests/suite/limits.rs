@@ -13,7 +13,7 @@ const SHORT_DELAY: Duration = Duration::from_millis(300);
 
 #[tokio::test]
 async fn a_silent_peer_is_pinged_and_then_dropped() {
-    let mut host = Host::start(|config| config.waits.ping = Duration::from_millis(100)).await;
+    let mut host = Host::start(|config| config.timeouts.ping = Duration::from_millis(100)).await;
     let (mut client, connection) = host.admitted(2).await;
     let mut pings = 0;
     while let Some((first, payload)) = client.read_frame().await {
@@ -28,7 +28,7 @@ async fn a_silent_peer_is_pinged_and_then_dropped() {
 
 #[tokio::test]
 async fn a_slowly_arriving_frame_counts_as_activity() {
-    let mut host = Host::start(|config| config.waits.ping = Duration::from_millis(500)).await;
+    let mut host = Host::start(|config| config.timeouts.ping = Duration::from_millis(500)).await;
     let (mut client, _) = host.admitted(2).await;
     let message = vec![3; 80];
     for part in frame(FIN | BINARY, &message).chunks(4) {
@@ -40,7 +40,7 @@ async fn a_slowly_arriving_frame_counts_as_activity() {
 
 #[tokio::test]
 async fn a_receive_timeout_drops_the_socket() {
-    let mut host = Host::start(|config| config.waits.arrival = SHORT_DELAY).await;
+    let mut host = Host::start(|config| config.timeouts.arrival = SHORT_DELAY).await;
     let (mut client, connection) = host.admitted(2).await;
     client.send_raw(&frame_head(FIN | BINARY, 1000)).await;
     let trickle = tokio::spawn(async move {
@@ -63,7 +63,7 @@ async fn a_receive_timeout_drops_the_socket() {
 
 #[tokio::test]
 async fn a_stalled_reader_is_dropped_and_its_memory_freed() {
-    let mut host = Host::start(|config| config.waits.stalled = SHORT_DELAY).await;
+    let mut host = Host::start(|config| config.timeouts.stalled = SHORT_DELAY).await;
     let (client, connection) = host.admitted(2).await;
     for _ in 0..8 {
         host.worker.send(connection, vec![0; 1 << 20]).await;
@@ -152,8 +152,8 @@ async fn backpressure_pauses_timeouts() {
     };
     let mut host = Host::with(
         |config| {
-            config.waits.ping = Duration::from_millis(400);
-            config.waits.arrival = Duration::from_millis(600);
+            config.timeouts.ping = Duration::from_millis(400);
+            config.timeouts.arrival = Duration::from_millis(600);
         },
         behavior,
     )

@@ -41,7 +41,7 @@ async fn a_lost_session_closes_only_its_own_sockets_and_reconnects() {
 
 #[tokio::test]
 async fn a_previous_owner_delivers_its_last_acks_but_gets_no_more_requests() {
-    let (cluster, mut a, mut b) = two_workers(|config| config.waits.grace = 10 * TIMEOUT).await;
+    let (cluster, mut a, mut b) = two_workers(|config| config.timeouts.grace = 10 * TIMEOUT).await;
     let mut client = cluster.join(public_space()).await;
     let connection = a.next_admit().await;
 
@@ -69,7 +69,8 @@ async fn a_previous_owner_delivers_its_last_acks_but_gets_no_more_requests() {
 
 #[tokio::test]
 async fn a_frozen_worker_blocks_no_other_and_loses_its_sockets_when_the_shard_moves() {
-    let (cluster, mut a, mut b) = two_workers(|config| config.waits.grace = Duration::ZERO).await;
+    let (cluster, mut a, mut b) =
+        two_workers(|config| config.timeouts.grace = Duration::ZERO).await;
     let mut stuck = cluster.join(public_space()).await;
     let connection = a.next_admit().await;
     let frozen = a.freeze().await;
@@ -159,7 +160,7 @@ async fn one_handshake_survives_every_transient_failure() {
 async fn an_outage_closes_1013_whether_or_not_the_space_exists() {
     for (hide_read_key, owner) in [(false, None), (true, None), (true, Some("unreachable"))] {
         let cluster = Cluster::start(|config| {
-            config.waits.hold = Duration::from_millis(50);
+            config.timeouts.hold = Duration::from_millis(50);
             config.hide_read_key = hide_read_key;
         })
         .await;
@@ -205,7 +206,7 @@ async fn held_handshakes_do_not_count_as_pending_and_notice_a_disconnect() {
 #[tokio::test]
 async fn redials_after_a_handover_skip_the_handshake_limits_and_share_one_session() {
     let (cluster, _a, _b) = two_workers(|config| {
-        config.waits.grace = Duration::ZERO;
+        config.timeouts.grace = Duration::ZERO;
         config.limits.unadmitted = 1;
         config.limits.unadmitted_per_address = 1;
         config.limits.signature_queue = 1;

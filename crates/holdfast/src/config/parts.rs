@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::http::HeaderName;
 use engine::EngineConfig;
-use front::{FrontConfig, Limits, Rate, SuspendedAddresses, TrustedProxy, Waits};
+use front::{FrontConfig, Limits, Rate, SuspendedAddresses, Timeouts, TrustedProxy};
 use worker::WorkerConfig;
 
 use super::limits::LimitsConfig;
@@ -23,7 +23,7 @@ impl Config {
             suspended: SuspendedAddresses::default(),
             hide_read_key: !self.challenge_read_key,
             limits: limits(&self.limits),
-            waits: waits(&self.limits, seconds(self.lease_seconds)),
+            timeouts: timeouts(&self.limits, seconds(self.lease_seconds)),
         }
     }
 
@@ -105,8 +105,8 @@ fn limits(limits: &LimitsConfig) -> Limits {
     }
 }
 
-fn waits(limits: &LimitsConfig, lease: Duration) -> Waits {
-    Waits {
+fn timeouts(limits: &LimitsConfig, lease: Duration) -> Timeouts {
+    Timeouts {
         headers: seconds(limits.header_seconds),
         hello: seconds(limits.hello_seconds),
         hold: lease + seconds(limits.hold_seconds),
@@ -114,7 +114,7 @@ fn waits(limits: &LimitsConfig, lease: Duration) -> Waits {
         arrival: seconds(limits.arrival_seconds),
         stalled: seconds(limits.stalled_seconds),
         drain: seconds(limits.drain_seconds),
-        ..Waits::default()
+        ..Timeouts::default()
     }
 }
 
@@ -135,7 +135,10 @@ mod tests {
         let ours = super::super::load::defaults().front();
         let theirs = FrontConfig::default();
         assert_eq!(format!("{:?}", ours.limits), format!("{:?}", theirs.limits));
-        assert_eq!(format!("{:?}", ours.waits), format!("{:?}", theirs.waits));
+        assert_eq!(
+            format!("{:?}", ours.timeouts),
+            format!("{:?}", theirs.timeouts)
+        );
         assert_eq!(ours.trusted_proxy, None);
         let ours = super::super::load::defaults().worker();
         assert_eq!(
