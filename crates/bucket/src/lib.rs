@@ -34,7 +34,6 @@ mod unflushed;
 
 pub use archive::{
     Archive, ArchiveError, ArchiveWriter, Archived, ArchivedFiles, ArchivedSpace, Taken,
-    have_read_back,
 };
 pub use bucket::{Bucket, ListedSegment, MAX_SEGMENT_BYTES};
 pub use came::Came;

@@ -1,14 +1,15 @@
-//! `holdfast carry`: which spaces the host holds by its operator's word.
+//! `holdfast carry`: the spaces that the operator hosts directly, without a subscription.
 //!
-//! Asked of the running host; where none runs, of its database.
+//! Uses the admin API, or the database if no local process is running.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use hyper::Method;
 use minca_record::content_id::ContentId;
-use store::{Holder, Lease, Shard, TakeLease};
+use store::{Control, ControlError, Holder, Lease, Scope, Shard, TakeLease};
 
 use crate::admin::{CarriedView, CarryRequest};
 use crate::admin_client::{AdminClient, CallError};
@@ -18,13 +19,13 @@ use crate::open_bucket::open_bucket;
 use crate::ownership::{self, Purpose};
 use crate::space_file;
 
-/// Spaces asked for at once.
+/// Spaces read per query.
 const PAGE: usize = 500;
 
-/// Holds a space from now on.
+/// Hosts a space, or changes its read key.
 ///
 /// # Errors
-/// What stands in the way, in words for the operator.
+/// The input is invalid, or the admin API, the database or the bucket failed.
 pub async fn add(config: &Config, file: &Path, read_key: Option<&str>) -> Result<CarriedView> {
     let (space, text) =
         space_file::read_file(file, read_key).with_context(|| format!("{}", file.display()))?;
@@ -39,23 +40,25 @@ pub async fn add(config: &Config, file: &Path, read_key: Option<&str>) -> Result
     {
         Ok(carried) => Ok(carried),
         Err(CallError::NoHost(_)) => {
-            let (database, lease) = open(config, &space.space).await?;
-            let mut carried = database.store().carry(&lease, &space).await?;
+            let database = open_for_change(config).await?;
+            let store = database.store().control();
+            let mut carried = store.add_space(&space).await?;
             if read_key.is_some() && carried.read_key != space.read_key {
-                // The key that the space was held on for others gives way to the operator's own word.
-                carried = database.store().carry(&lease, &space).await?;
+                // The first call keeps the key of a space that was hosted for subscriptions only.
+                carried = store.add_space(&space).await?;
             }
-            close(database, lease).await?;
+            wait_for_owner(&database, space.space).await?;
+            database.close().await;
             Ok(CarriedView::from(&carried))
         }
         Err(error) => Err(error.into()),
     }
 }
 
-/// The spaces held.
+/// Lists the hosted spaces.
 ///
 /// # Errors
-/// What stands in the way, in words for the operator.
+/// The input is invalid, or the admin API, the database or the bucket failed.
 pub async fn list(config: &Config) -> Result<Vec<CarriedView>> {
     let mut carried: Vec<CarriedView> = Vec::new();
     loop {
@@ -76,14 +79,7 @@ pub async fn list(config: &Config) -> Result<Vec<CarriedView>> {
 }
 
 async fn list_stored(config: &Config) -> Result<Vec<CarriedView>> {
-    // Opening a store makes it, and who only asks makes no data folder.
-    if !config.data.try_exists()? {
-        bail!(
-            "no host answers, and there is no data folder {}",
-            config.data.display()
-        );
-    }
-    let database = open_database(config).await?;
+    let database = open_existing_database(config).await?;
     let mut carried = Vec::new();
     let mut after = None;
     loop {
@@ -97,11 +93,10 @@ async fn list_stored(config: &Config) -> Result<Vec<CarriedView>> {
     }
 }
 
-/// Holds a space no longer. What is stored of it stays, or is deleted: by the host that runs,
-/// or the next to start.
+/// Stops hosting a space. With `delete`, its current or next owner deletes its data.
 ///
 /// # Errors
-/// What stands in the way, in words for the operator.
+/// The input is invalid, or the admin API, the database or the bucket failed.
 pub async fn remove(config: &Config, space: &str, delete: bool) -> Result<()> {
     let id = ContentId::parse(space).context("the space's id")?;
     match client(config)
@@ -114,15 +109,25 @@ pub async fn remove(config: &Config, space: &str, delete: bool) -> Result<()> {
     {
         Ok(_) => Ok(()),
         Err(CallError::NoHost(_)) => {
-            let (database, lease) = open(config, &id).await?;
-            let mut was_held = database.store().stop_carrying(&lease, &id).await?;
+            let database = open_for_change(config).await?;
+            let store = database.store().control();
+            let mut was_hosted = store.remove_space(&id).await?;
             if delete {
-                was_held |= database.store().begin_deleting(&lease, &id).await?;
+                was_hosted |= store.delete_space(&id).await?;
             }
-            // The next start would do it; whoever restores before that must not hold it again.
-            open_bucket(config).await?.delete_carried(&id).await?;
-            close(database, lease).await?;
-            if !was_held {
+            let has_owner = wait_for_owner(&database, id).await?;
+            if !has_owner
+                && database
+                    .store()
+                    .unlisted(&id)
+                    .await?
+                    .is_some_and(|it| !it.is_held)
+            {
+                // Otherwise a restore before the next start would host the space again.
+                open_bucket(config).await?.delete_carried(&id).await?;
+            }
+            database.close().await;
+            if !was_hosted {
                 bail!("the space is not held here");
             }
             Ok(())
@@ -140,15 +145,48 @@ pub(crate) async fn open_database(config: &Config) -> Result<Database> {
     opened.context("no host answers, and its database can't be used")
 }
 
-/// Opens the database, and takes the lease that the space is written under.
-async fn open(config: &Config, space: &ContentId) -> Result<(Database, Lease)> {
+/// Like [`open_database`], but a mistyped `--data` does not create a folder.
+pub(crate) async fn open_existing_database(config: &Config) -> Result<Database> {
+    if !config.uses_postgres() && !config.data.try_exists()? {
+        bail!(
+            "no host answers, and there is no data folder {}",
+            config.data.display()
+        );
+    }
+    open_database(config).await
+}
+
+/// Opens the database. Creates the host key if necessary, because it must predate the first space.
+pub(crate) async fn open_for_change(config: &Config) -> Result<Database> {
     let database = open_database(config).await?;
-    let shard = database.store().shard_of(space);
-    // A host is a host from the first space it holds, so its key is made before that.
     let bucket = open_bucket(config).await?;
     ownership::claim(config, &database, &bucket, Purpose::Serve).await?;
-    let lease = take_lease(config, &database, shard, new_holder()?).await?;
-    Ok((database, lease))
+    Ok(database)
+}
+
+/// Whether a live worker, possibly on another machine, owns the space's shard.
+pub(crate) async fn has_owner(database: &Database, space: ContentId) -> Result<bool> {
+    let store = database.store();
+    Ok(store
+        .cluster_snapshot()
+        .await?
+        .owner(store.shard_of(&space))
+        .is_some())
+}
+
+/// Waits until the space's owner has applied a change. Returns false if there is no live owner.
+pub(crate) async fn wait_for_owner(database: &Database, space: ContentId) -> Result<bool> {
+    let control = Control::new(Arc::clone(database.store()));
+    // A killed worker counts as live until its lease expires.
+    for _ in 0..3 {
+        if !has_owner(database, space).await? {
+            return Ok(false);
+        }
+        if control.wait_applied(Scope::Space(space)).await.is_ok() {
+            return Ok(true);
+        }
+    }
+    Err(ControlError::Pending.into())
 }
 
 /// This process, as a holder of leases.
@@ -175,10 +213,4 @@ pub(crate) async fn take_lease(
         }
     }
     bail!("no host answers, and another process holds the lease of the space's shard")
-}
-
-pub(crate) async fn close(database: Database, lease: Lease) -> Result<()> {
-    database.store().release_lease(&lease).await?;
-    database.close().await;
-    Ok(())
 }

@@ -17,10 +17,9 @@ use store::{Shard, StoreError};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use worker::{StartError, Stores, Worker, WorkerConfig, WorkerMetrics};
+use worker::{StartError, Stores, Worker, WorkerMetrics};
 
 use crate::admin::{self, AddressList, Admin, AdminToken};
-use crate::bucket_pause::is_paused;
 use crate::clock::seconds_since_1970;
 use crate::config::{Config, HostingConfigError};
 use crate::database::{Database, DatabaseError, wait_for};
@@ -89,9 +88,6 @@ pub enum HostError {
         #[source]
         source: std::io::Error,
     },
-    /// Whether the bucket is to be left as it is can't be looked up.
-    #[error("the data folder can't be read: {0}")]
-    Paused(#[source] std::io::Error),
     /// The worker could not start.
     #[error(transparent)]
     Worker(#[from] StartError),
@@ -195,7 +191,6 @@ impl Host {
             LinkKind::Channel | LinkKind::Encoded => link::pair(),
         };
         let holder = process.holder();
-        let is_paused = is_paused(&config.data).map_err(HostError::Paused)?;
         let documents = bucket
             .clone()
             .with_deletion_log(worker_metrics.deletions.clone());
@@ -208,23 +203,19 @@ impl Host {
         };
         let job_metrics = worker_metrics.jobs.clone();
         let jobs = Runner::new(job_metrics.clone());
-        addresses.spawn_reload(&jobs);
+        addresses.spawn_reload(&jobs, &*store);
+        let control = store::Control::new(Arc::clone(&store));
         let due = Queue::default();
         let stores = Stores {
             spaces: store,
             hosting: policy.clone().map(|policy| worker::Hosting {
                 store: Arc::clone(database.hosting()),
                 policy,
-                others_write: database.is_shared(),
-                changed: due.clone(),
             }),
         };
         late.waiting_for("a database lease");
         let worker = Worker::start(
-            WorkerConfig {
-                is_paused,
-                ..config.worker()
-            },
+            config.worker(),
             did,
             holder,
             stores,
@@ -247,7 +238,7 @@ impl Host {
                     retention: worker.retention_clock(),
                     has_others: database.is_shared(),
                     is_in_charge: in_charge(&worker),
-                    spaces_changed: has_look(&worker),
+                    spaces_changed: has_look(control.clone()),
                 };
                 Some(Hosting::start(upkeep, key.clone()))
             }
@@ -275,7 +266,7 @@ impl Host {
         );
 
         let admin = Admin {
-            worker: Arc::clone(&worker),
+            control: control.clone(),
             hosting: Arc::clone(database.hosting()),
             audit: Arc::clone(database.audit()),
             addresses: Arc::clone(&addresses),
@@ -328,6 +319,11 @@ impl Host {
     /// Where the operator's calls go.
     pub fn admin_listening(&self) -> SocketAddr {
         self.admin_listening
+    }
+
+    /// Commits control changes and waits for them.
+    pub fn control(&self) -> store::Control {
+        store::Control::new(Arc::clone(self.database.store()))
     }
 
     /// The worker, for what is asked of it within the process.
@@ -436,11 +432,10 @@ fn in_charge(worker: &Arc<Worker>) -> Box<dyn Fn() -> bool + Send + Sync> {
     Box::new(move || worker.holds(Shard(0)))
 }
 
-fn has_look(worker: &Arc<Worker>) -> SpacesChanged {
-    let worker = Arc::clone(worker);
+fn has_look(control: store::Control) -> SpacesChanged {
     Box::new(move || {
-        let worker = Arc::clone(&worker);
-        Box::pin(async move { worker.subscriptions_changed().await })
+        let control = control.clone();
+        Box::pin(async move { control.notify().await })
     })
 }
 

@@ -1,28 +1,25 @@
-//! `holdfast import`: has the host hold the spaces of a file that `holdfast export` wrote, here or
-//! elsewhere.
+//! `holdfast import`: hosts the spaces of an archive that `holdfast export` wrote.
 //!
-//! Their versions are put into the bucket, and the host takes them in from there as after a
-//! restore: whatever the file says, each is judged.
+//! The versions are uploaded to the bucket and restored from there, so each one is validated.
 
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use bucket::{Archive, Bucket, Taken, have_read_back};
+use bucket::{Archive, Bucket, Taken};
 use hyper::Method;
 use minca_record::content_id::ContentId;
 
 use crate::admin::{CarriedView, CarryRequest};
 use crate::admin_client::CallError;
-use crate::carry::{client, new_holder, open_database, take_lease};
+use crate::carry::{client, has_owner, open_for_change, wait_for_owner};
 use crate::clock::seconds_since_1970;
 use crate::config::{Config, ConfigArgs};
 use crate::database::Database;
 use crate::open_bucket::{BesideHost, open_bucket};
-use crate::ownership::{self, Purpose};
 
-/// What to take in.
+/// The arguments of `holdfast import`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct ImportArgs {
     /// File that `holdfast export` wrote
@@ -34,23 +31,23 @@ pub struct ImportArgs {
     pub config: ConfigArgs,
 }
 
-/// What came of it.
+/// The result of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Imported {
-    /// What the host is to take in of each space.
+    /// The amount uploaded for each space.
     pub spaces: Vec<(ContentId, Taken)>,
-    /// Whether a host runs, which does that now.
+    /// Whether a running host is restoring the spaces now.
     pub is_running: bool,
 }
 
-/// An archive that is whole.
+/// An archive that passed its integrity check.
 type Opened = Archive<BufReader<File>>;
 
-/// Has the host hold the spaces of a file, with all that it has of them, beside what is there.
-/// To be run again where it was cut short.
+/// Hosts the archive's spaces and merges their versions with any that are already stored.
+/// An interrupted import can be repeated.
 ///
 /// # Errors
-/// What stands in the way, in words for the operator.
+/// The input is invalid, or the admin API, the database or the bucket failed.
 pub async fn run(config: &Config, file: &Path) -> Result<Imported> {
     let in_file = || file.display().to_string();
     let opened = File::open(file).with_context(in_file)?;
@@ -81,36 +78,32 @@ pub async fn run(config: &Config, file: &Path) -> Result<Imported> {
             Ok(Imported { spaces, is_running })
         }
         Err(CallError::NoHost(_)) => {
-            let database = open_database(config).await?;
-            let spaces = into_stopped(config, &database, &mut archive).await;
+            let database = open_for_change(config).await?;
+            let imported = import_directly(config, &database, &mut archive).await;
             database.close().await;
-            let (spaces, is_running) = (spaces?, false);
-            Ok(Imported { spaces, is_running })
+            imported
         }
         Err(error) => Err(error.into()),
     }
 }
 
-/// Does it where no host runs: the next to start takes the spaces in.
-async fn into_stopped(
+/// Imports without the admin API. Each space's current or next owner restores it.
+async fn import_directly(
     config: &Config,
     database: &Database,
     archive: &mut Opened,
-) -> Result<Vec<(ContentId, Taken)>> {
-    let store = &**database.store();
-    let bucket = open_bucket(config).await?;
-    // A host is a host from the first space it holds, so its key is made before that.
-    ownership::claim(config, database, &bucket, Purpose::Serve).await?;
-    let taken = put(archive, &bucket).await?;
-    let holder = new_holder()?;
+) -> Result<Imported> {
+    let spaces = put(archive, &open_bucket(config).await?).await?;
+    let (store, mut is_running) = (database.store().control(), false);
     for archived in archive.spaces() {
         let space = archived.to_hold();
-        let shard = store.shard_of(&space.space);
-        let lease = take_lease(config, database, shard, holder).await?;
-        have_read_back(store, &lease, &space, seconds_since_1970()).await?;
-        store.release_lease(&lease).await?;
+        let is_scheduled = store.import_space(&space, seconds_since_1970()).await?;
+        if !is_scheduled && has_owner(database, space.space).await? {
+            bail!(store::ControlError::Restoring);
+        }
+        is_running |= wait_for_owner(database, space.space).await?;
     }
-    Ok(taken)
+    Ok(Imported { spaces, is_running })
 }
 
 async fn put(archive: &mut Opened, bucket: &Bucket) -> Result<Vec<(ContentId, Taken)>> {

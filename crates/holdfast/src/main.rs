@@ -459,13 +459,13 @@ async fn bucket_command(command: BucketCommand, config: &Config) -> Result<ExitC
             });
         }
         BucketCommand::Pause(_) => {
-            if !bucket_pause::begin(config).await? {
+            if !bucket_pause::set(config, true).await? {
                 say(NOT_RUNNING)?;
             }
             say("Nothing in the bucket is rewritten or deleted until `holdfast bucket resume`.\n")?;
         }
         BucketCommand::Resume(_) => {
-            if !bucket_pause::end(config).await? {
+            if !bucket_pause::set(config, false).await? {
                 say(NOT_RUNNING)?;
             }
             say("Segments are rewritten, deleted and proven again.\n")?;

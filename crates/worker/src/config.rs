@@ -42,8 +42,6 @@ pub struct WorkerConfig {
     /// Segments that hold what the store dropped, or many small ones, are rewritten after so
     /// long. A dropped body has to be gone within a day (08 §14.4).
     pub compact_after: Duration,
-    /// Whether segments are neither rewritten nor deleted nor proven, until told otherwise.
-    pub is_paused: bool,
     /// A space is proven again after so long: database and bucket held against each other.
     pub prove_after: Duration,
     /// How often segments that others wrote are looked for while a space is in use; `None` where
@@ -77,7 +75,6 @@ impl Default for WorkerConfig {
             flush_after: Duration::from_secs(300),
             segment_bytes: 1 << 20,
             compact_after: Duration::from_secs(43_200),
-            is_paused: false,
             prove_after: Duration::from_secs(7 * 86_400),
             pull_every: None,
             peers_per_space: 1_024,

@@ -40,4 +40,4 @@ mod worker;
 pub use crate::hosting::Hosting;
 pub use config::WorkerConfig;
 pub use metrics::WorkerMetrics;
-pub use worker::{CarryError, StartError, Stores, Worker};
+pub use worker::{StartError, Stores, Worker};

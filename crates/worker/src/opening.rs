@@ -71,7 +71,7 @@ async fn begin(
         let rejection = match wait {
             MemoryWait::Granted => {
                 // Registered before the first read, so that the task learns of every later change.
-                let registration = shared.open_spaces.opens(space);
+                let registration = shared.open_spaces.register(space);
                 let opened = tokio::select! {
                     opened = open(&shared, space, lease) => opened,
                     () = guard.closing() => Err(Rejection::NotOwner),

@@ -1,68 +1,83 @@
-//! Whether the bucket is left as it is for a while by its operator's word: no segment is
-//! rewritten, nothing deleted, and nothing read to be proven. What is new is written all the same.
+//! This worker's view of `bucket pause`, which suspends compaction, deletion and scrubbing.
+//!
+//! The cached state only parks and cancels jobs. Every permit is checked against the database.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use prometheus::IntGauge;
-use tokio::sync::{RwLock, RwLockReadGuard, watch};
+use store::{Control, Store, StoreError};
+use tokio::sync::{RwLockReadGuard, watch};
 
-/// See the module's documentation.
-#[derive(Debug)]
+/// Grants permits for maintenance steps.
 pub(crate) struct Pause {
+    store: Arc<dyn Store>,
+    control: Control,
     is_paused: watch::Sender<bool>,
-    /// Whoever changes what is in the bucket reads it meanwhile.
-    at_work: RwLock<()>,
+    is_shut_down: AtomicBool,
     gauge: IntGauge,
 }
 
 impl Pause {
-    /// `gauge` is 1 while it is paused.
-    pub(crate) fn new(is_paused: bool, gauge: IntGauge) -> Pause {
-        gauge.set(i64::from(is_paused));
-        Pause {
+    /// Reads the current state. `gauge` is 1 while paused.
+    pub(crate) async fn load(store: Arc<dyn Store>, gauge: IntGauge) -> Result<Pause, StoreError> {
+        let is_paused = store.control().pause_state().await?.is_paused;
+        gauge.set(is_paused.into());
+        Ok(Pause {
+            control: Control::new(Arc::clone(&store)),
+            store,
             is_paused: watch::Sender::new(is_paused),
-            at_work: RwLock::new(()),
+            is_shut_down: AtomicBool::new(false),
             gauge,
-        }
+        })
     }
 
-    /// Pauses. Returns once whoever had begun is done with its step.
-    pub(crate) async fn begin(&self) {
-        self.set(true);
-        drop(self.at_work.write().await);
+    /// Caches the database's state.
+    pub(crate) fn set(&self, is_paused: bool) {
+        self.is_paused
+            .send_modify(|it| *it = is_paused || self.is_shut_down.load(Ordering::SeqCst));
+        self.gauge.set(is_paused.into());
     }
 
-    pub(crate) fn end(&self) {
-        self.set(false);
+    /// Waits for the steps in progress.
+    pub(crate) async fn drain(&self) {
+        drop(self.store.control().maintenance_lock().write().await);
     }
 
-    fn set(&self, is_paused: bool) {
-        self.is_paused.send_replace(is_paused);
-        self.gauge.set(i64::from(is_paused));
+    /// Pauses this worker permanently and waits for its steps in progress.
+    pub(crate) async fn shut_down(&self) {
+        self.is_shut_down.store(true, Ordering::SeqCst);
+        self.is_paused.send_replace(true);
+        self.drain().await;
     }
 
     /// A permit for one step, which a pause waits for. `None` while paused.
-    pub(crate) fn try_permit(&self) -> Option<RwLockReadGuard<'_, ()>> {
-        let permit = self.at_work.try_read().ok()?;
-        (!*self.is_paused.borrow()).then_some(permit)
+    pub(crate) async fn try_permit(&self) -> Result<Option<RwLockReadGuard<'_, ()>>, StoreError> {
+        let permit = self.control.maintenance_permit().await?;
+        if permit.is_none() {
+            // Parks the jobs until the next poll, even if the notification was lost.
+            self.is_paused.send_replace(true);
+        }
+        Ok(permit.filter(|_| !*self.is_paused.borrow()))
     }
 
     /// Like [`Pause::try_permit`], but waits out a pause. Do not hold a space's lock while waiting.
-    pub(crate) async fn permit(&self) -> RwLockReadGuard<'_, ()> {
+    pub(crate) async fn permit(&self) -> Result<RwLockReadGuard<'_, ()>, StoreError> {
         loop {
-            self.is_over().await;
-            let permit = self.at_work.read().await;
-            if !*self.is_paused.borrow() {
-                return permit;
+            self.resumed().await;
+            if let Some(permit) = self.try_permit().await? {
+                return Ok(permit);
             }
         }
     }
 
-    /// Waits until it is not paused.
-    pub(crate) async fn is_over(&self) {
-        // Its sender is here, so it can't be gone.
+    /// Waits until maintenance is not paused.
+    pub(crate) async fn resumed(&self) {
+        // Cannot fail, because `self` holds the sender.
         let _ = self.is_paused.subscribe().wait_for(|is| !is).await;
     }
 
-    /// Does what may be cut short anywhere; `None` where a pause did that.
+    /// Runs cancel-safe work. Returns `None` if a pause cancelled it.
     pub(crate) async fn unless_paused<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut is_paused = self.is_paused.subscribe();
         tokio::select! {
@@ -75,44 +90,19 @@ impl Pause {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
-    fn pause(is_paused: bool) -> Arc<Pause> {
+    #[tokio::test]
+    async fn a_pause_that_was_never_notified_denies_permits_and_cancels_work() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Arc::new(store::SqliteStore::open(folder.path()).await.unwrap());
         let gauge = IntGauge::new("paused", "paused").unwrap();
-        Arc::new(Pause::new(is_paused, gauge))
-    }
-
-    #[tokio::test]
-    async fn a_pause_waits_for_the_step_under_way_and_lets_nobody_begin_another() {
-        let pause = pause(false);
-        let step = pause.try_permit().unwrap();
-        let begun = tokio::spawn({
-            let pause = Arc::clone(&pause);
-            async move { pause.begin().await }
-        });
-        while pause.gauge.get() == 0 {
-            tokio::task::yield_now().await;
-        }
-        tokio::task::yield_now().await;
-        assert!(!begun.is_finished());
-        drop(step);
-        begun.await.unwrap();
-        assert!(pause.try_permit().is_none());
-        pause.end();
-        pause.is_over().await;
-        assert!(pause.try_permit().is_some());
-        assert_eq!(pause.gauge.get(), 0);
-    }
-
-    #[tokio::test]
-    async fn what_may_be_cut_short_is() {
-        let pause = pause(false);
+        let pause = Pause::load(store.clone(), gauge).await.unwrap();
+        assert!(pause.try_permit().await.unwrap().is_some());
         assert_eq!(pause.unless_paused(async { 1 }).await, Some(1));
+        store.control().set_paused(true).await.unwrap();
         let work = pause.unless_paused(std::future::pending::<()>());
-        let (done, ()) = tokio::join!(work, pause.begin());
-        assert_eq!(done, None);
-        assert_eq!(pause.unless_paused(async { 1 }).await, None);
+        let (done, permit) = tokio::join!(work, pause.try_permit());
+        assert!(done.is_none() && permit.unwrap().is_none());
     }
 }

@@ -30,6 +30,8 @@ use crate::who::NoteChecks;
 /// Shared by all tasks of a worker; none of it is written to but through itself.
 pub(crate) struct Shared {
     pub(crate) config: WorkerConfig,
+    /// This worker's id in the registry and in its leases.
+    pub(crate) id: store::Holder,
     /// The host's DID.
     pub(crate) node: Did,
     pub(crate) store: Arc<dyn Store>,

@@ -92,8 +92,6 @@ pub(crate) enum Input {
 /// Whom a change of a space's row lets go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LetGo {
-    /// The host holds the space no more.
-    Everyone,
     /// There is more of it in the bucket, to be read first.
     ToReadBack,
     /// This is the read key now; who was let in on another goes.
@@ -187,7 +185,7 @@ impl SpaceTask {
         let from_bucket = FromBucket::new(is_lost, shared.config.pull_every);
         shared
             .open_spaces
-            .is_held_as(space, HeldAs { read_key, terms });
+            .set_state(space, HeldAs { read_key, terms });
         let mut engine = Engine::new(shared.node, sums, judge, read_key, terms, config);
         engine.restore_waiting(waiting);
         if wants_files {
@@ -336,7 +334,7 @@ impl SpaceTask {
     /// With what everybody is closed where the space's row changed so, if they are.
     fn lets_go(&self, who: LetGo) -> Option<Close> {
         match who {
-            LetGo::Everyone | LetGo::UnlessHeldAs(None) => Some(Close::NotAReader),
+            LetGo::UnlessHeldAs(None) => Some(Close::NotAReader),
             LetGo::ToReadBack => Some(Close::TryAgainLater),
             LetGo::AllButOn(read_key) => (read_key != self.read_key).then_some(Close::NotAReader),
             LetGo::UnlessHeldAs(Some(now)) => {

@@ -1,16 +1,12 @@
-//! Starting and stopping a worker, and what its operator asks of it.
+//! Starting and stopping a worker.
 
 use std::sync::Arc;
 
-use bucket::{Bucket, FlushPolicy, have_read_back};
+use bucket::{Bucket, FlushPolicy};
 use link::{LinkSender, ToFront, WorkerEnd};
-use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use store::{
-    CarriedSpace, Holder, LeaderLease, Lease, NewSpace, RetentionClock, Shard, Store, StoreAround,
-    StoreError,
-};
-use tokio::sync::{Mutex, mpsc, oneshot, watch};
+use store::{Holder, LeaderLease, RetentionClock, Shard, Store, StoreAround, StoreError};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Duration, Instant, timeout};
 
@@ -20,16 +16,15 @@ use crate::config::WorkerConfig;
 use crate::cpu_pool::CpuPool;
 use crate::fair_semaphore::FairSemaphore;
 use crate::files::{FileRoom, SmallFiles};
-use crate::hosting::{Carrying, Hosting, OpenSpaces, let_go_changed};
-use crate::jobs::{FlushQueue, Jobs, Queues, SpaceLocks, flush_all};
+use crate::hosting::{Carrying, Hosting, OpenSpaces};
+use crate::jobs::{FlushQueue, Jobs, Queues, SpaceLocks, read_outbox};
 use crate::memory::SpaceMemory;
 use crate::metrics::WorkerMetrics;
 use crate::outage::StoreLog;
 use crate::pause::Pause;
-use crate::router::{Order, Router};
+use crate::router::Router;
 use crate::shards::{LeaseManager, Leases};
 use crate::shared::Shared;
-use crate::space::LetGo;
 use crate::system::seconds_since_1970;
 use crate::watched::Heard;
 use crate::who::NoteChecks;
@@ -47,20 +42,6 @@ pub enum StartError {
     Store(#[from] StoreError),
     #[error("the threads that check signatures and parse messages could not be started: {0}")]
     Threads(#[from] std::io::Error),
-}
-
-/// Why a space's row was not changed.
-#[derive(Debug, thiserror::Error)]
-pub enum CarryError {
-    /// Another worker writes this space, or nobody does for the moment.
-    #[error("this host does not hold the space's shard: ask the one that does, or try again")]
-    NotHere,
-    /// It is being read back already, maybe from before there was more to read.
-    #[error("the space is still being read back from the bucket: try again once it is there")]
-    IsReadBack,
-    /// The store failed.
-    #[error(transparent)]
-    Store(#[from] StoreError),
 }
 
 /// Where a worker keeps what it holds.
@@ -145,7 +126,8 @@ impl Worker {
             by_address: AddressWork::new(config.work_per_address),
             file_room: FileRoom::new(config.file_memory),
             small_files: SmallFiles::new(config.small_files),
-            pause: Pause::new(config.is_paused, metrics.paused.clone()),
+            pause: Pause::load(Arc::clone(&store), metrics.paused.clone()).await?,
+            id: holder,
             config,
             node,
             store,
@@ -164,6 +146,8 @@ impl Worker {
         });
         let leases = LeaseManager::start(Arc::clone(&shared), Arc::clone(&log), holder, leases);
         let leases = leases.await?;
+        // Before any space opens, so that old changes disconnect no peer. The job retries a failure.
+        let _ = read_outbox(&shared).await;
         let (to_front, from_front) = end.split();
         let router = Router::new(Arc::clone(&shared), to_front.clone());
         let tasks = Tasks {
@@ -225,109 +209,9 @@ impl Worker {
             || self.leases.has_ended()
     }
 
-    /// Holds a space from now on, or changes its read key; peers let in on
-    /// another are let go.
-    ///
-    /// # Errors
-    /// [`CarryError`].
-    pub async fn carry(&self, space: &NewSpace) -> Result<CarriedSpace, CarryError> {
-        let lease = self.lease_for(&space.space)?;
-        let carried = self.shared.store.carry(&lease, space).await?;
-        self.let_go(space.space, LetGo::AllButOn(carried.read_key))
-            .await;
-        // More of it may be taken in than was.
-        self.let_go_changed(&[space.space]).await;
-        self.row_changed(&space.space);
-        Ok(carried)
-    }
-
-    /// Holds a space from now on, if it isn't held, and takes in what of it came to be in the
-    /// bucket. Its peers are told to dial again, and wait for that.
-    ///
-    /// # Errors
-    /// [`CarryError`].
-    pub async fn read_back(&self, space: &NewSpace) -> Result<(), CarryError> {
-        let (id, store) = (space.space, &*self.shared.store);
-        let lease = self.lease_for(&id)?;
-        if store.open(&id).await?.is_some_and(|opened| opened.is_lost) {
-            return Err(CarryError::IsReadBack);
-        }
-        have_read_back(store, &lease, space, seconds_since_1970()).await?;
-        self.let_go(id, LetGo::ToReadBack).await;
-        self.row_changed(&id);
-        self.shared.queues.restore.scan(lease.shard);
-        Ok(())
-    }
-
-    /// Holds a space no longer by the operator's word, and lets its peers go unless a subscription
-    /// asks for it too. What is stored of it stays. False where it was not held so.
-    ///
-    /// # Errors
-    /// [`CarryError`].
-    pub async fn stop_carrying(&self, space: ContentId) -> Result<bool, CarryError> {
-        let lease = self.lease_for(&space)?;
-        let was_held = self.shared.store.stop_carrying(&lease, &space).await?;
-        match self.shared.carrying {
-            Some(_) => self.let_go_changed(&[space]).await,
-            None => self.let_go(space, LetGo::Everyone).await,
-        }
-        self.row_changed(&space);
-        Ok(was_held)
-    }
-
-    /// Has everything deleted that is stored of a space, in the database and in the bucket,
-    /// which is held no longer from now on. It can't be held again until that is done. False
-    /// where there is nothing of it, or a subscription asks for it.
-    ///
-    /// # Errors
-    /// [`CarryError`].
-    pub async fn delete(&self, space: ContentId) -> Result<bool, CarryError> {
-        let lease = self.lease_for(&space)?;
-        self.stop_carrying(space).await.or_else(nothing_there)?;
-        let begun = self.shared.store.begin_deleting(&lease, &space).await;
-        let begun = begun.map_err(CarryError::from).or_else(nothing_there)?;
-        if begun {
-            self.shared.queues.delete_space.scan(lease.shard);
-        }
-        Ok(begun)
-    }
-
-    /// Another part of this process wrote subscriptions. Returns once whoever is in a space that
-    /// isn't held any more was let go; what passes ask for is held soon after.
-    pub async fn subscriptions_changed(&self) {
-        self.let_go_changed(&self.shared.open_spaces.all()).await;
-        for shard in self.shared.shards() {
-            self.shared.queues.metadata.scan(shard);
-            self.shared.queues.passes.scan(shard);
-        }
-    }
-
-    /// The spaces held after `after`, at most `limit`.
-    ///
-    /// # Errors
-    /// The store's.
-    pub async fn carried(
-        &self,
-        after: Option<ContentId>,
-        limit: usize,
-    ) -> Result<Vec<CarriedSpace>, StoreError> {
-        self.shared.store.carried(after, limit).await
-    }
-
-    /// Has segments neither rewritten nor deleted nor proven from now on; what is new is written
-    /// all the same. Returns once no such step is under way.
-    pub async fn pause(&self) {
-        self.shared.pause.begin().await;
-    }
-
-    /// Goes on after [`Worker::pause`], where it was.
-    pub fn go_on(&self) {
-        self.shared.pause.end();
-    }
-
-    /// Backs up everything committed before this call. False if any of it could not be written.
-    pub async fn flush(&self) -> bool {
-        flush_all(&self.shared).await
+    /// Whether bucket maintenance was paused when the database was last read.
+    pub fn is_paused(&self) -> bool {
+        self.shared.metrics.paused.get() == 1
     }
 
     /// Hands the shards over to the other workers and deregisters. The last worker flushes its shards
@@ -342,48 +226,5 @@ impl Worker {
             let _ = timeout(ROUTER_TIMEOUT, tasks.router).await;
         }
         self.leases.stop(tasks.jobs).await
-    }
-
-    fn lease_for(&self, space: &ContentId) -> Result<Lease, CarryError> {
-        self.shared.lease_for(space).ok_or(CarryError::NotHere)
-    }
-
-    async fn let_go(&self, space: ContentId, who: LetGo) {
-        let (done, gone) = oneshot::channel();
-        if self
-            .shared
-            .orders
-            .send(Order::LetGo { space, who, done })
-            .await
-            .is_ok()
-        {
-            // The router may be gone, and everyone with it.
-            let _ = gone.await;
-        }
-    }
-
-    /// Lets go who is in any of these spaces that isn't held as it was, where subscriptions may ask
-    /// for them.
-    async fn let_go_changed(&self, spaces: &[ContentId]) {
-        let Some(carrying) = &self.shared.carrying else {
-            return;
-        };
-        let gone = let_go_changed(&self.shared, carrying, spaces).await;
-        if gone.is_err() {
-            // It is tried until the store can tell.
-            self.shared.queues.disconnect.trigger(None);
-        }
-    }
-
-    /// Has the bucket list a space as its row is now.
-    fn row_changed(&self, space: &ContentId) {
-        self.shared.queues.metadata.spaces().trigger(*space);
-    }
-}
-
-fn nothing_there(error: CarryError) -> Result<bool, CarryError> {
-    match error {
-        CarryError::Store(StoreError::NotHeld) => Ok(false),
-        error => Err(error),
     }
 }

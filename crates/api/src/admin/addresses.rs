@@ -1,4 +1,4 @@
-//! Keeps the front-end's list of suspended addresses as the store has it.
+//! Keeps the front-end's suspended addresses in sync with the database.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use front::{AddressKey, SuspendedAddresses};
 use jobs::{Job, Runner};
-use store::{HostingStore, StoreError, Suspended};
+use store::{HostingStore, Listener, Store, StoreError, Suspended, Topic};
 use tokio::sync::Mutex;
 
 use super::PAGE;
 
-/// How often the store is asked for what other processes changed.
-const READ_EVERY: Duration = Duration::from_secs(60);
+/// Bounds the delay that a lost notification causes.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The addresses suspended in the store, as the front-end has them.
+/// This process's cache of the suspended addresses.
 pub struct AddressList {
     store: Arc<dyn HostingStore>,
     front: SuspendedAddresses,
-    /// Had while reading, so that what was read first isn't taken for the latest.
-    turn: Mutex<()>,
+    /// Keeps an older result from overwriting a newer one.
+    reload_lock: Mutex<()>,
 }
 
 impl AddressList {
@@ -31,20 +31,20 @@ impl AddressList {
         let list = AddressList {
             store,
             front: SuspendedAddresses::default(),
-            turn: Mutex::new(()),
+            reload_lock: Mutex::new(()),
         };
-        list.read().await?;
+        list.reload().await?;
         Ok(list)
     }
 
-    /// What the front-end looks at.
+    /// The handle that the front-end reads.
     pub fn front(&self) -> SuspendedAddresses {
         self.front.clone()
     }
 
-    /// Reads them anew. What the front-end has changes at once.
-    pub(super) async fn read(&self) -> Result<(), StoreError> {
-        let _turn = self.turn.lock().await;
+    /// Reloads the list, with immediate effect on the front-end.
+    pub(super) async fn reload(&self) -> Result<(), StoreError> {
+        let _lock = self.reload_lock.lock().await;
         let mut addresses = Vec::new();
         let mut after: Option<Suspended> = None;
         loop {
@@ -58,18 +58,24 @@ impl AddressList {
         }
     }
 
-    /// Starts a job that reloads the list every minute. A failed reload keeps the previous list.
-    pub fn spawn_reload(self: &Arc<Self>, runner: &Runner) {
-        self.reload_every(runner, READ_EVERY);
+    /// Starts a job that reloads the list whenever any process changes it. A failed reload keeps the
+    /// previous list.
+    pub fn spawn_reload(self: &Arc<Self>, runner: &Runner, store: &dyn Store) {
+        self.reload_on(runner, store.listen(Topic::Addresses, POLL_INTERVAL));
     }
 
-    fn reload_every(self: &Arc<Self>, runner: &Runner, interval: Duration) {
-        let reload = |list: Arc<Self>| async move { Ok(list.read().await?) };
+    fn reload_on(self: &Arc<Self>, runner: &Runner, listener: Listener) {
+        let context = (Arc::clone(self), Arc::new(Mutex::new(listener)));
+        let job = Job::new("suspended_addresses");
         runner.spawn_periodic(
-            Job::new("suspended_addresses"),
-            interval,
-            Arc::clone(self),
-            reload,
+            job,
+            Duration::ZERO,
+            context,
+            |(list, listener)| async move {
+                list.reload().await?;
+                listener.lock().await.changed().await;
+                Ok(())
+            },
         );
     }
 }
@@ -83,33 +89,36 @@ fn address_of(suspended: &Suspended) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use store::{Reasons, SqliteStore, Store};
+    use store::{ClusterStore, Reasons, SqliteStore};
 
     use super::*;
 
     #[tokio::test]
-    async fn what_another_process_suspends_is_found_and_stays_while_the_store_fails() {
+    async fn polling_finds_changes_and_an_outage_keeps_the_list() {
         let folder = tempfile::tempdir().unwrap();
         let store = Arc::new(SqliteStore::open(folder.path()).await.unwrap());
         let list = AddressList::start(Arc::clone(&store) as _).await.unwrap();
         let front = list.front();
-        let somebody: IpAddr = [192, 0, 2, 1].into();
+        let client: IpAddr = [192, 0, 2, 1].into();
         // More than a page, so that the last one is on the second.
         for number in 0..PAGE as u32 {
             let address = IpAddr::from(number.to_be_bytes());
             let suspended = Suspended::Address(address);
             assert!(store.suspend(&suspended, true).await.unwrap());
         }
-        let other = Suspended::Address(somebody);
+        let other = Suspended::Address(client);
         assert!(store.suspend(&other, true).await.unwrap());
         let until = async |is_suspended| {
-            while front.has(AddressKey::of(somebody)) != is_suspended {
+            while front.has(AddressKey::of(client)) != is_suspended {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
         let metrics = jobs::JobMetrics::register(&prometheus::Registry::new()).unwrap();
         let runner = Runner::new(metrics.clone());
-        Arc::new(list).reload_every(&runner, Duration::from_millis(5));
+        Arc::new(list).reload_on(
+            &runner,
+            store.listen(Topic::Addresses, Duration::from_millis(5)),
+        );
         until(true).await;
         store.suspend(&other, false).await.unwrap();
         until(false).await;
@@ -118,6 +127,6 @@ mod tests {
 
         store.close().await;
         testkit::eventually!(metrics.failing("suspended_addresses") == 1);
-        assert!(front.has(AddressKey::of(somebody)));
+        assert!(front.has(AddressKey::of(client)));
     }
 }

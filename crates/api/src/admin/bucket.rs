@@ -1,4 +1,4 @@
-//! What the host does with its bucket, now or not for a while.
+//! Flushing to the bucket and pausing its maintenance, on all workers.
 
 use std::sync::Arc;
 
@@ -9,39 +9,37 @@ use super::Admin;
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 
-/// Writes what the bucket lacks, and answers once that is done.
+/// Backs up everything committed so far, and responds when that has finished.
 #[utoipa::path(post, path = "/admin/flush", responses((status = NO_CONTENT), AdminError))]
 pub(super) async fn flush(State(admin): State<Arc<Admin>>) -> Result<StatusCode, AdminError> {
-    let worker = Arc::clone(&admin.worker);
+    let control = admin.control.clone();
     let flushed = admin.audited(AuditEvent::new("flush"), async move {
-        match worker.flush().await {
-            true => Ok(StatusCode::NO_CONTENT),
-            false => Err(AdminError::unavailable(
-                "not everything could be written to the bucket; the log says why",
-            )),
-        }
+        control.flush().await?;
+        Ok(StatusCode::NO_CONTENT)
     });
     flushed.await
 }
 
-/// Leaves the bucket as it is, but for what is new, until it is told to go on.
+/// Pauses compaction, deletion and scrubbing. Backups continue.
 #[utoipa::path(post, path = "/admin/bucket/pause", responses((status = NO_CONTENT), AdminError))]
 pub(super) async fn pause(State(admin): State<Arc<Admin>>) -> Result<StatusCode, AdminError> {
-    let worker = Arc::clone(&admin.worker);
+    let control = admin.control.clone();
     let paused = admin.audited(AuditEvent::new("bucket pause"), async move {
-        worker.pause().await;
+        control.pause().await?;
         Ok(StatusCode::NO_CONTENT)
     });
     paused.await
 }
 
-/// Goes on with all that the bucket needs.
+/// Resumes compaction, deletion and scrubbing.
 #[utoipa::path(delete, path = "/admin/bucket/pause", responses((status = NO_CONTENT), AdminError))]
-pub(super) async fn go_on(State(admin): State<Arc<Admin>>) -> Result<StatusCode, AdminError> {
-    let worker = Arc::clone(&admin.worker);
-    let going_on = admin.audited(AuditEvent::new("bucket resume"), async move {
-        worker.go_on();
+pub(super) async fn resume_bucket(
+    State(admin): State<Arc<Admin>>,
+) -> Result<StatusCode, AdminError> {
+    let control = admin.control.clone();
+    let resumed = admin.audited(AuditEvent::new("bucket resume"), async move {
+        control.resume().await?;
         Ok(StatusCode::NO_CONTENT)
     });
-    going_on.await
+    resumed.await
 }

@@ -1,4 +1,4 @@
-//! Which spaces the host holds by its operator's word.
+//! The spaces that the operator hosts directly, without a subscription.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::error::AdminError;
 use super::{Admin, PAGE};
 use crate::space_file;
 
-/// A space to be held, as it is asked for.
+/// A request to host a space.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CarryRequest {
@@ -33,16 +33,16 @@ impl CarryRequest {
     }
 }
 
-/// A space that is held, as it is listed.
+/// A hosted space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CarriedView {
     /// The space's id.
     pub space: String,
     /// `public` or `private`.
     pub visibility: String,
-    /// Versions kept.
+    /// The number of stored versions.
     pub versions: u64,
-    /// Bytes of them.
+    /// The size of the stored versions, in bytes.
     pub bytes: u64,
 }
 
@@ -73,12 +73,12 @@ pub(super) struct CarriedPage {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Removal {
-    /// Whether what is stored of it is deleted as well.
+    /// Whether to delete the space's data too.
     #[serde(default)]
     delete: bool,
 }
 
-/// The spaces held, in the order of their ids' bytes: at most 500.
+/// Lists up to 500 hosted spaces, ordered by the bytes of their ids.
 #[utoipa::path(
     get,
     path = "/admin/carried",
@@ -89,11 +89,11 @@ pub(super) async fn carried(
     Query(page): Query<CarriedPage>,
 ) -> Result<Json<Vec<CarriedView>>, AdminError> {
     let after = page.after.as_deref().map(parse_space).transpose()?;
-    let carried = admin.worker.carried(after, PAGE).await?;
+    let carried = admin.control.carried(after, PAGE).await?;
     Ok(Json(carried.iter().map(CarriedView::from).collect()))
 }
 
-/// Holds a space from now on, by the operator's word.
+/// Hosts a space, or changes its read key.
 #[utoipa::path(
     post,
     path = "/admin/carried",
@@ -105,20 +105,20 @@ pub(super) async fn carry(
 ) -> Result<Json<CarriedView>, AdminError> {
     let space = request.read()?;
     let event = AuditEvent::new("carry add").about(space.space);
-    let worker = Arc::clone(&admin.worker);
+    let control = admin.control.clone();
     let is_key_named = request.read_key.is_some();
     let carried = admin.audited(event, async move {
-        let carried = worker.carry(&space).await?;
+        let carried = control.carry(&space).await?;
         if is_key_named && carried.read_key != space.read_key {
-            // The key that the space was held on for others gives way to the operator's own word.
-            return Ok(worker.carry(&space).await?);
+            // The first call keeps the key of a space that was hosted for subscriptions only.
+            return Ok(control.carry(&space).await?);
         }
         Ok(carried)
     });
     Ok(Json(CarriedView::from(&carried.await?)))
 }
 
-/// Takes the operator's word for a space back. It is held on if a subscription asks for it.
+/// Stops hosting a space, unless a subscription references it.
 #[utoipa::path(
     delete,
     path = "/admin/carried/{space}",
@@ -134,13 +134,13 @@ pub(super) async fn stop_carrying(
     if removal.delete {
         event = event.detail("delete");
     }
-    let worker = Arc::clone(&admin.worker);
+    let control = admin.control.clone();
     let removed = admin.audited(event, async move {
-        let was_held = match removal.delete {
-            true => worker.delete(space).await?,
-            false => worker.stop_carrying(space).await?,
+        let was_hosted = match removal.delete {
+            true => control.delete(space).await?,
+            false => control.stop_carrying(space).await?,
         };
-        match was_held {
+        match was_hosted {
             true => Ok(StatusCode::NO_CONTENT),
             false => Err(AdminError::not_found("the space is not held here")),
         }
@@ -148,7 +148,7 @@ pub(super) async fn stop_carrying(
     removed.await
 }
 
-/// Has a space held, and taken in what of it came to be in the bucket.
+/// Hosts a space and restores its segments from the bucket.
 #[utoipa::path(
     post,
     path = "/admin/read-back",
@@ -160,9 +160,10 @@ pub(super) async fn read_back(
 ) -> Result<StatusCode, AdminError> {
     let space = request.read()?;
     let event = AuditEvent::new("import").about(space.space);
-    let worker = Arc::clone(&admin.worker);
-    let asked = admin.audited(event, async move { Ok(worker.read_back(&space).await?) });
-    asked.await?;
+    let control = admin.control.clone();
+    let now = (admin.clock)();
+    let imported = admin.audited(event, async move { Ok(control.import(&space, now).await?) });
+    imported.await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use store::StoreError;
+use store::{ControlError, StoreError};
 use utoipa::openapi::response::{Response as Described, ResponseBuilder};
 use utoipa::openapi::{ContentBuilder, RefOr};
 use utoipa::{IntoResponses, PartialSchema};
-use worker::CarryError;
 
 /// Why a call isn't done. What is said may name whom it is about: the operator alone reads it.
 #[derive(Clone, Debug)]
@@ -48,11 +47,11 @@ impl From<StoreError> for AdminError {
     }
 }
 
-impl From<CarryError> for AdminError {
-    fn from(error: CarryError) -> AdminError {
+impl From<ControlError> for AdminError {
+    fn from(error: ControlError) -> AdminError {
         match error {
-            CarryError::Store(error) => error.into(),
-            CarryError::NotHere | CarryError::IsReadBack => AdminError::unavailable(error),
+            ControlError::Store(error) => error.into(),
+            _ => AdminError::unavailable(error),
         }
     }
 }

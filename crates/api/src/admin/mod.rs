@@ -27,7 +27,6 @@ use store::{AuditTrail, HostingStore, Store};
 use utoipa::openapi::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
-use worker::Worker;
 
 use crate::hosting::SubscriptionService;
 use error::AdminError;
@@ -52,8 +51,8 @@ const MAX_BODY_BYTES: usize = 2 << 20;
 
 /// What the operator's calls are answered from.
 pub struct Admin {
-    /// The worker of this process.
-    pub worker: Arc<Worker>,
+    /// Passes changes to the workers.
+    pub control: store::Control,
     /// The subscriptions, and what is held for them.
     pub hosting: Arc<dyn HostingStore>,
     /// Where calls are noted.
@@ -93,7 +92,7 @@ fn described() -> (Router<Arc<Admin>>, OpenApi) {
         .routes(routes!(carried::stop_carrying))
         .routes(routes!(carried::read_back))
         .routes(routes!(bucket::flush))
-        .routes(routes!(bucket::pause, bucket::go_on))
+        .routes(routes!(bucket::pause, bucket::resume_bucket))
         .routes(routes!(subscriptions::subscriptions))
         .routes(routes!(subscriptions::subscription))
         .routes(routes!(

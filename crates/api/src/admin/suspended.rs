@@ -1,4 +1,4 @@
-//! Whom the operator shuts out.
+//! Suspending accounts, spaces and client addresses.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,37 +10,37 @@ use hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use serde::{Deserialize, Serialize};
-use store::Suspended;
+use store::{Scope, Suspended, Topic};
 use utoipa::{IntoParams, ToSchema};
 
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use super::{Admin, PAGE};
 
-/// Somebody suspended.
+/// A suspension.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SuspendedView {
-    /// What it is.
+    /// The kind of target.
     pub kind: SuspendedKind,
     /// The account's DID, the space's id, or the address; an IPv6 one stands for its /64.
     pub id: String,
 }
 
-/// What is suspended.
+/// The kind of a suspension's target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SuspendedKind {
-    /// Nothing is held for its carry spaces, and it can attach none.
+    /// Its carry spaces and passes have no effect, and it cannot attach.
     Account,
-    /// It is as if it weren't held.
+    /// The space is not served. Its data is kept.
     Space,
-    /// Nobody is served there.
+    /// Connections from the address are closed and refused.
     Address,
 }
 
 impl From<Suspended> for SuspendedView {
-    fn from(whom: Suspended) -> SuspendedView {
-        let (kind, id) = match whom {
+    fn from(target: Suspended) -> SuspendedView {
+        let (kind, id) = match target {
             Suspended::Account(did) => (SuspendedKind::Account, did.to_string()),
             Suspended::Space(space) => (SuspendedKind::Space, space.to_string()),
             Suspended::Address(address) => (SuspendedKind::Address, address.to_string()),
@@ -52,12 +52,12 @@ impl From<Suspended> for SuspendedView {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct SuspendedPage {
-    /// Only those after this one, by its id.
+    /// Only suspensions after the one with this id.
     #[serde(default)]
     after: Option<String>,
 }
 
-/// Everybody suspended, accounts first, then spaces, then addresses: at most 500.
+/// Lists up to 500 suspensions: accounts, then spaces, then addresses.
 #[utoipa::path(
     get,
     path = "/admin/suspended",
@@ -75,55 +75,53 @@ pub(super) async fn suspended(
 /// Suspends an account, a space or an address: by its id, or the account by its subscription's.
 #[utoipa::path(
     put,
-    path = "/admin/suspended/{whom}",
+    path = "/admin/suspended/{target}",
     responses((status = OK, body = SuspendedView), AdminError)
 )]
 pub(super) async fn suspend(
     State(admin): State<Arc<Admin>>,
-    Path(whom): Path<String>,
+    Path(target): Path<String>,
 ) -> Result<Json<SuspendedView>, AdminError> {
-    admin.set_suspended(&whom, true).await
+    admin.set_suspended(&target, true).await
 }
 
-/// Resumes an account, a space or an address. All is as it was before.
+/// Lifts the suspension of an account, a space or an address.
 #[utoipa::path(
     delete,
-    path = "/admin/suspended/{whom}",
+    path = "/admin/suspended/{target}",
     responses((status = OK, body = SuspendedView), AdminError)
 )]
 pub(super) async fn resume(
     State(admin): State<Arc<Admin>>,
-    Path(whom): Path<String>,
+    Path(target): Path<String>,
 ) -> Result<Json<SuspendedView>, AdminError> {
-    admin.set_suspended(&whom, false).await
+    admin.set_suspended(&target, false).await
 }
 
 impl Admin {
     async fn set_suspended(
         self: Arc<Self>,
-        whom: &str,
+        target: &str,
         is_suspended: bool,
     ) -> Result<Json<SuspendedView>, AdminError> {
-        let whom = match parse(whom)? {
+        let target = match parse(target)? {
             Suspended::Account(did) => Suspended::Account(self.account_of(did).await?),
             other => other,
         };
-        if is_suspended && !matches!(whom, Suspended::Address(_)) {
-            // A worker that holds nothing for subscriptions lets nobody go for them either.
-            self.service()?;
-        }
-        let view = SuspendedView::from(whom);
+        let view = SuspendedView::from(target);
         let call = if is_suspended { "suspend" } else { "resume" };
         let event = AuditEvent::new(call).about(&view.id);
         let admin = Arc::clone(&self);
         let done = self.audited(event, async move {
-            // Where it is so already, it may not have come to all that follows from it.
-            admin.hosting.suspend(&whom, is_suspended).await?;
-            match whom {
-                Suspended::Address(_) => admin.addresses.read().await?,
-                Suspended::Account(_) | Suspended::Space(_) => {
-                    admin.worker.subscriptions_changed().await;
+            // A repeated request changes nothing, but still waits for the workers.
+            admin.hosting.suspend(&target, is_suspended).await?;
+            match target {
+                Suspended::Address(_) => {
+                    admin.control.publish(Topic::Addresses).await;
+                    admin.addresses.reload().await?;
                 }
+                Suspended::Account(did) => admin.control.wait_applied(Scope::Account(did)).await?,
+                Suspended::Space(space) => admin.control.wait_applied(Scope::Space(space)).await?,
             }
             Ok(())
         });
@@ -131,15 +129,15 @@ impl Admin {
         Ok(Json(view))
     }
 
-    /// The account that a DID names: itself, or the one whose spaces a subscription has carried.
+    /// Resolves a subscription's DID to its account. Any other DID is an account.
     async fn account_of(&self, did: Did) -> Result<Did, AdminError> {
         let id = SubscriptionId::Account(did);
         let Some(subscription) = self.hosting.subscription(&id).await? else {
             return Ok(did);
         };
         let carry = subscription.carry.ok_or_else(|| {
-            let why = "the subscription has no carry space attached, so nobody knows whose account \
-                       it is: name the account";
+            let why = "the subscription has no carry space attached, so its account \
+                       is unknown: name the account";
             AdminError::invalid(why)
         });
         Ok(carry?.account)
@@ -163,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whom_is_told_by_how_the_id_is_written() {
+    fn the_format_of_an_id_determines_its_kind() {
         let did = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
         let space = ContentId::of(b"a space").to_string();
         for (text, kind, id) in [

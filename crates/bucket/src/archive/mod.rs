@@ -23,7 +23,7 @@ use crate::error::BucketError;
 use crate::keys::{self, WriterId};
 
 pub use files::ArchivedFiles;
-pub use read::{Archive, ArchivedSpace, Taken, have_read_back};
+pub use read::{Archive, ArchivedSpace, Taken};
 pub use write::{ArchiveWriter, Archived};
 
 /// The last file's format.

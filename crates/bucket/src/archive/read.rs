@@ -13,7 +13,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{self, Value};
 use minca_record::segment::{SegmentName, SegmentWriter, read_segment};
 use minca_record::version::Parts;
-use store::{Lease, LostSpace, NewSpace, Store, StoreError};
+use store::NewSpace;
 use tar::{Entry, EntryType};
 
 use super::files::put_file;
@@ -137,7 +137,7 @@ impl<R: Read + Seek> Archive<R> {
 
     /// Puts all spaces' versions and files into a host's bucket, as a store writer of its own: `writer` is
     /// 16 random bytes, `now` in seconds since 1970. What is put is nobody's yet:
-    /// [`have_read_back`] has the host take it in. Cut short, it is done again from the start.
+    /// [`store::Control::import`] has the host take it in. Cut short, it is done again from the start.
     ///
     /// # Errors
     /// [`ArchiveError`].
@@ -198,31 +198,6 @@ impl<R: Read + Seek> Archive<R> {
         }
         Ok(taken)
     }
-}
-
-/// Has a space held, if it isn't, and read back from the bucket before it is served again: there
-/// are segments that the store doesn't know. `now` is in seconds since 1970.
-///
-/// # Errors
-/// The store's.
-pub async fn have_read_back(
-    store: &dyn Store,
-    lease: &Lease,
-    space: &NewSpace,
-    now: u64,
-) -> Result<(), StoreError> {
-    // One that is held may have a later read key.
-    if store.door(&space.space).await?.is_none() {
-        store.carry(lease, space).await?;
-    }
-    let lost = LostSpace {
-        space: space.clone(),
-        revision: 0,
-        written: now,
-        by_operator: true,
-    };
-    store.carry_lost(lease, &[lost], true).await?;
-    Ok(())
 }
 
 /// What an entry is; `None` for a folder.

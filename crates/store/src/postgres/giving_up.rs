@@ -9,27 +9,8 @@ use super::pool::Pool;
 use super::read::digests;
 use super::transaction::Transaction;
 use crate::codec::{id, to_integer, to_limit};
-use crate::failure::corrupt;
-use crate::reasons::{self, HeldRow, WhyRow, why_held};
-use crate::{HeldAs, Lease, Shard, StoreError, WhyHeld};
-
-/// Of each space that is held, as [`HeldRow`] has it.
-const HELD_AS: &str = "SELECT id, read_key, is_carry_space, takes, bytes
-    FROM spaces WHERE id = ANY ($1) AND carried";
-
-pub(super) async fn held_as(
-    pool: &Pool,
-    spaces: &[ContentId],
-) -> Result<Vec<Option<HeldAs>>, StoreError> {
-    let mut connection = pool.get().await?;
-    let rows: Vec<HeldRow> = sqlx::query_as(HELD_AS)
-        .bind(digests(spaces))
-        .fetch_all(&mut *connection)
-        .await
-        .map_err(failed)?;
-    connection.done();
-    reasons::held_as(spaces, rows)
-}
+use crate::reasons::{WhyRow, why_held};
+use crate::{Lease, Shard, StoreError, WhyHeld};
 
 pub(super) async fn has_unexplained(pool: &Pool) -> Result<bool, StoreError> {
     let mut connection = pool.get().await?;
@@ -169,27 +150,4 @@ pub(super) async fn give_up_unexplained(
     settle(&mut transaction, shards, &found, &locked).await?;
     transaction.commit().await?;
     Ok(given_up.rows_affected())
-}
-
-/// Two looks at indexes that are empty in ordinary times, for each shard.
-const CHANGED: &str = "SELECT asked.shard FROM unnest($1::integer[]) AS asked (shard)
-    WHERE (
-        SELECT true FROM spaces s WHERE s.shard = asked.shard AND s.listed <> s.revision LIMIT 1
-    ) IS NOT NULL OR (
-        SELECT true FROM changed_passes noted JOIN spaces s ON s.id = noted.carry
-        WHERE noted.shard = asked.shard AND s.carried LIMIT 1
-    ) IS NOT NULL";
-
-pub(super) async fn changed(pool: &Pool, shards: &[Shard]) -> Result<Vec<Shard>, StoreError> {
-    let numbers: Result<Vec<i32>, StoreError> = shards.iter().copied().map(to_number).collect();
-    let mut connection = pool.get().await?;
-    let changed: Vec<i32> = sqlx::query_scalar(CHANGED)
-        .bind(numbers?)
-        .fetch_all(&mut *connection)
-        .await
-        .map_err(failed)?;
-    connection.done();
-    let shard = |number| u32::try_from(number).map(Shard);
-    let changed = changed.into_iter().map(shard).collect::<Result<_, _>>();
-    changed.map_err(|_| corrupt("a shard's number is below zero"))
 }

@@ -7,8 +7,8 @@ use minca_record::content_id::ContentId;
 
 use super::{PostgresStore, giving_up, narrowing, passes, room, subscriptions, suspending};
 use crate::{
-    AskedSpace, ChangedPass, HeldAs, Lease, NewSpace, Reasons, RoomTaken, Shard, StoreError,
-    Suspended, WhyHeld,
+    AskedSpace, ChangedPass, Lease, NewSpace, Reasons, RoomTaken, Shard, StoreError, Suspended,
+    WhyHeld,
 };
 
 #[async_trait]
@@ -111,10 +111,6 @@ impl Reasons for PostgresStore {
         self.within(giving_up::has_unexplained(&self.pool)).await
     }
 
-    async fn held_as(&self, spaces: &[ContentId]) -> Result<Vec<Option<HeldAs>>, StoreError> {
-        self.within(giving_up::held_as(&self.pool, spaces)).await
-    }
-
     async fn with_room(&self, space: &ContentId) -> Result<Vec<ContentId>, StoreError> {
         room::with_room(&self.pool, space).await
     }
@@ -174,10 +170,6 @@ impl Reasons for PostgresStore {
             limit,
         ))
         .await
-    }
-
-    async fn shards_changed(&self, shards: &[Shard]) -> Result<Vec<Shard>, StoreError> {
-        self.within(giving_up::changed(&self.pool, shards)).await
     }
 
     async fn suspend(&self, whom: &Suspended, is_suspended: bool) -> Result<bool, StoreError> {

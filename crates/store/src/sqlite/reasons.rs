@@ -9,8 +9,8 @@ use super::error::failed;
 use super::{SHARD, SqliteStore, giving_up, narrowing, passes, room, subscriptions, suspending};
 use crate::subscriptions::Columns;
 use crate::{
-    AskedSpace, ChangedPass, HeldAs, Lease, NewSpace, Reasons, RoomTaken, Shard, StoreError,
-    Suspended, WhyHeld,
+    AskedSpace, ChangedPass, Lease, NewSpace, Reasons, RoomTaken, Shard, StoreError, Suspended,
+    WhyHeld,
 };
 
 #[async_trait]
@@ -100,10 +100,6 @@ impl Reasons for SqliteStore {
         giving_up::has_unexplained(&self.readers).await
     }
 
-    async fn held_as(&self, spaces: &[ContentId]) -> Result<Vec<Option<HeldAs>>, StoreError> {
-        giving_up::held_as(&self.readers, spaces).await
-    }
-
     async fn with_room(&self, space: &ContentId) -> Result<Vec<ContentId>, StoreError> {
         room::with_room(&self.readers, space).await
     }
@@ -153,10 +149,6 @@ impl Reasons for SqliteStore {
 
     async fn give_up_unexplained(&self, delete_at: u64, limit: usize) -> Result<u64, StoreError> {
         giving_up::give_up_unexplained(&self.writer, delete_at, limit).await
-    }
-
-    async fn shards_changed(&self, shards: &[Shard]) -> Result<Vec<Shard>, StoreError> {
-        giving_up::changed(&self.readers, shards).await
     }
 
     async fn suspend(&self, whom: &Suspended, is_suspended: bool) -> Result<bool, StoreError> {

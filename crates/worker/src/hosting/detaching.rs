@@ -40,6 +40,5 @@ pub(super) async fn detach_closed(
             };
         }
     }
-    carrying.hosting.changed.trigger(());
     Ok(())
 }

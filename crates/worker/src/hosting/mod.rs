@@ -7,7 +7,6 @@
 
 mod detaching;
 mod given_up;
-mod letting_go;
 mod open_spaces;
 mod passes;
 mod reader;
@@ -21,7 +20,6 @@ use engine::rows::{Batch, VersionRow};
 use hosting::names::PASSES;
 use hosting::policy::Policy;
 use hosting::sweep::Reading;
-use jobs::Queue;
 use minca_record::content_id::ContentId;
 use minca_record::required::is_access_collection;
 use store::{HostingStore, Lease, RetentionClock, Shard, StepKind, StoreError, room_left};
@@ -31,7 +29,6 @@ use crate::outage::StoreLog;
 use crate::shared::Shared;
 
 pub(crate) use given_up::{begin_deleting_given_up, narrow, spaces_to_narrow};
-pub(crate) use letting_go::let_go_changed;
 pub(crate) use open_spaces::OpenSpaces;
 use passes::CarryLocks;
 pub(crate) use passes::PassReader;
@@ -42,11 +39,6 @@ pub struct Hosting {
     pub store: Arc<dyn HostingStore>,
     /// What is asked of carry spaces, and what they may take.
     pub policy: Policy,
-    /// Whether other processes may change either. Then the store is asked every two seconds whether
-    /// one did.
-    pub others_write: bool,
-    /// Told when the worker changed subscriptions, whose documents are to be written anew.
-    pub changed: Queue,
 }
 
 /// What the tasks of a worker have in common for subscriptions.
@@ -80,15 +72,6 @@ impl Carrying {
 
     fn policy(&self) -> &Policy {
         &self.hosting.policy
-    }
-
-    pub(crate) fn others_write(&self) -> bool {
-        self.hosting.others_write
-    }
-
-    /// The shards among `shards` with pending passes or changed space rows.
-    pub(crate) async fn changed_shards(&self, shards: &[Shard]) -> Result<Vec<Shard>, StoreError> {
-        self.read(self.hosting.store.shards_changed(shards)).await
     }
 
     /// At most `limit` carry spaces of a shard that have pending passes, oldest first.

@@ -7,7 +7,7 @@
 //! the commit ([`PassReader::apply_pending`]). The background task applies the rest: those left by a
 //! crash or added by an attach.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use engine::rows::OpenedSpace;
@@ -15,7 +15,7 @@ use hosting::reasons::End;
 use hosting::subscription::{Carry, Subscription};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use store::{AskedSpace, ChangedPass, Lease, NewSpace, StoreError};
+use store::{AskedSpace, ChangedPass, Control, Lease, NewSpace, StoreError, Topic};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
@@ -55,6 +55,7 @@ impl CarryLocks {
 pub(crate) struct PassReader {
     shared: Arc<Shared>,
     carrying: Arc<Carrying>,
+    control: Control,
 }
 
 /// A carry space whose passes are being read.
@@ -64,8 +65,6 @@ struct Reading<'a> {
     /// Those that have it attached.
     of: Vec<Subscription>,
     carried: Carried,
-    /// Spaces that may be held otherwise since.
-    touched: BTreeSet<ContentId>,
 }
 
 /// Whether all that was noted was followed. What wasn't stays noted.
@@ -76,6 +75,7 @@ impl PassReader {
         PassReader {
             shared: Arc::clone(shared),
             carrying: Arc::clone(carrying),
+            control: Control::new(Arc::clone(&shared.store)),
         }
     }
 
@@ -122,17 +122,12 @@ impl PassReader {
             carry_space,
             carried: Carried::new(taken, &of, self.carrying.policy()),
             of,
-            touched: BTreeSet::new(),
         };
         let read = self
             .follow_all(&mut reading, opened, readers, &changed)
             .await;
-        // However far that came.
-        let queues = &self.shared.queues;
-        for space in reading.touched {
-            queues.metadata.scan(self.shared.store.shard_of(&space));
-            queues.disconnect.trigger(Some(space));
-        }
+        // Even after an error, some passes may have been written.
+        self.control.notify().await;
         read
     }
 
@@ -196,7 +191,6 @@ impl PassReader {
         pass: &ChangedPass,
         says: Says,
     ) -> Result<(), StoreError> {
-        let named = reading.carried.at(&pass.key);
         let (result, space) = match says {
             Says::Pass(read) => ("counts", Some(NewSpace::from(read.space()))),
             // The record key still identifies the space.
@@ -218,8 +212,6 @@ impl PassReader {
         self.write(reading, pass, asked.as_ref()).await?;
         let passes = &self.shared.metrics.passes;
         passes.with_label_values(&[result]).inc();
-        let asked = asked.map(|asked| asked.space.space);
-        reading.touched.extend(named.into_iter().chain(asked));
         Ok(())
     }
 
@@ -242,10 +234,9 @@ impl PassReader {
         closing: &ChangedPass,
         account: &Did,
     ) -> Result<(), StoreError> {
-        let spaces = reading.carried.spaces();
-        reading.touched.extend(spaces.chain([reading.carry_space]));
         let of = std::mem::take(&mut reading.of);
         detach_closed(&self.carrying, &reading.carry_space, account, of).await?;
+        self.control.publish(Topic::Subscriptions).await;
         self.write(reading, closing, None).await
     }
 

@@ -29,15 +29,10 @@ impl Carried {
         }
     }
 
-    /// The space that the pass at a key named so far.
-    pub(super) fn at(&self, key: &str) -> Option<ContentId> {
-        self.by_key.get(key).copied()
-    }
-
     /// A pass names this space. Whether it waits for room; `None` where there are too many passes
     /// for it to count.
     pub(super) fn add(&mut self, key: &str, space: ContentId) -> Option<bool> {
-        if self.at(key).is_none() {
+        if !self.by_key.contains_key(key) {
             if self.taken.passed.len() >= MAX_PASSES {
                 return None;
             }
@@ -64,11 +59,6 @@ impl Carried {
         if let Some(space) = self.by_key.remove(key) {
             self.taken.passed.retain(|passed| passed.space != space);
         }
-    }
-
-    /// All spaces that passes name.
-    pub(super) fn spaces(&self) -> impl Iterator<Item = ContentId> {
-        self.by_key.values().copied()
     }
 }
 

@@ -50,7 +50,7 @@ impl SpaceJob for Compactor {
 async fn compact(shared: &Shared, lease: &Lease, space: ContentId) -> Result<(), Error> {
     let (store, bucket, metrics) = (&*shared.store, &shared.bucket, &shared.metrics);
     let mut compaction = {
-        let _permit = shared.pause.permit().await;
+        let _permit = shared.pause.permit().await?;
         let _lock = shared.space_locks.lock(space).await;
         let (now, size) = (
             shared.retention.read().await?.trusted(),
@@ -65,7 +65,7 @@ async fn compact(shared: &Shared, lease: &Lease, space: ContentId) -> Result<(),
         );
     }
     loop {
-        let _permit = shared.pause.permit().await;
+        let _permit = shared.pause.permit().await?;
         let _lock = shared.space_locks.lock(space).await;
         let step = compaction.step(store, bucket, fresh_id()?, seconds_since_1970());
         let step = step.await?;

@@ -58,6 +58,7 @@ async fn tick(shared: Arc<Shared>) -> Result<(), Error> {
 
 /// Covers the whole bucket, so only the leader runs it.
 async fn expire_uploads(shared: Arc<Shared>, (): ()) -> Result<Next, Error> {
+    let _permit = shared.pause.permit().await?;
     if shared.lease_of(Shard::LEADER).is_none() {
         return Ok(Next::Done);
     }
@@ -92,7 +93,7 @@ async fn defer_for_restore(shared: &Shared, shard: Shard) -> Result<bool, StoreE
 
 /// Marks orphaned spaces for deletion once their retention period is over.
 async fn expire(shared: Arc<Shared>, shard: Shard) -> Result<Next, Error> {
-    let _permit = shared.pause.permit().await;
+    let _permit = shared.pause.permit().await?;
     let (Some(carrying), Some(lease)) = (&shared.carrying, shared.lease_of(shard)) else {
         return Ok(Next::Done);
     };
@@ -122,7 +123,7 @@ impl SpaceJob for SpaceDeletion {
 
     async fn run(shared: &Arc<Shared>, lease: &Lease, space: ContentId) -> Result<Next, Error> {
         let _lock = shared.space_locks.lock(space).await;
-        let Some(_permit) = shared.pause.try_permit() else {
+        let Some(_permit) = shared.pause.try_permit().await? else {
             return Ok(Next::Continue);
         };
         let (store, bucket) = (&*shared.store, &shared.bucket);
@@ -157,7 +158,7 @@ impl SpaceJob for FileDeletion {
 
     async fn run(shared: &Arc<Shared>, lease: &Lease, space: ContentId) -> Result<Next, Error> {
         let _lock = shared.space_locks.lock(space).await;
-        let Some(_permit) = shared.pause.try_permit() else {
+        let Some(_permit) = shared.pause.try_permit().await? else {
             return Ok(Next::Continue);
         };
         let cutoff = file_cutoff(shared).await?;
@@ -182,7 +183,7 @@ impl SpaceJob for Pruning {
 
     async fn run(shared: &Arc<Shared>, lease: &Lease, space: ContentId) -> Result<Next, Error> {
         let _lock = shared.space_locks.lock(space).await;
-        let Some(_permit) = shared.pause.try_permit() else {
+        let Some(_permit) = shared.pause.try_permit().await? else {
             return Ok(Next::Continue);
         };
         match &shared.carrying {

@@ -53,10 +53,6 @@ impl SpaceJob for Metadata {
         let Some(unlisted) = shared.store.unlisted(&space).await? else {
             return Ok(Next::Done);
         };
-        // Listing clears the flag by which the hosting poll detects another process's change.
-        if shared.carrying.as_ref().is_some_and(|it| it.others_write()) {
-            shared.queues.disconnect.trigger(Some(space));
-        }
         let _repair = RepairGuard::new(shared, lease, space);
         let write = Box::pin(list_space(&*shared.store, &shared.bucket, lease, &unlisted));
         let breaker = shared.queues.flush.breaker();

@@ -5,12 +5,13 @@
 
 mod breaker;
 mod compact;
+mod control;
 mod flush;
 mod gc;
-mod hosting;
 mod lag;
 mod locks;
 mod metadata;
+mod passes;
 mod restore;
 mod scan;
 mod scrub;
@@ -18,13 +19,13 @@ mod scrub;
 use std::sync::Arc;
 
 use jobs::{Job, Queue, Runner};
-use minca_record::content_id::ContentId;
 use store::{Shard, Store};
 use tokio::time::{Duration, timeout};
 
 use crate::outage::StoreLog;
 use crate::shared::Shared;
 
+pub(crate) use control::read_outbox;
 pub(crate) use flush::{FlushQueue, flush_all};
 pub(crate) use locks::SpaceLocks;
 use scan::ScanQueue;
@@ -42,8 +43,7 @@ pub(crate) struct Queues {
     pub(crate) restore: ScanQueue,
     pub(crate) passes: ScanQueue,
     pub(crate) delete_space: ScanQueue,
-    /// Open spaces whose hosting state may have changed; `None` stands for all of them.
-    pub(crate) disconnect: Queue<Option<ContentId>>,
+    control: control::ControlQueues,
     delete_files: ScanQueue,
     prune: ScanQueue,
     expire: Queue<Shard>,
@@ -61,7 +61,7 @@ impl Queues {
             restore: ScanQueue::default(),
             passes: ScanQueue::default(),
             delete_space: ScanQueue::default(),
-            disconnect: Queue::default(),
+            control: Default::default(),
             delete_files: ScanQueue::default(),
             prune: ScanQueue::default(),
             expire: Queue::default(),
@@ -74,6 +74,7 @@ impl Queues {
 
     /// Finds the pending work of a shard whose lease was just acquired or resumed.
     pub(crate) fn scan(&self, shard: Shard) {
+        self.control.scan();
         self.flush.scan(shard);
         self.metadata.scan(shard);
         self.restore.scan(shard);
@@ -107,7 +108,8 @@ impl Jobs {
         let maintenance = Runner::new(shared.metrics.jobs.clone());
         compact::spawn(&maintenance, shared);
         gc::spawn(&maintenance, shared);
-        hosting::spawn(&maintenance, shared);
+        control::spawn(&maintenance, shared);
+        passes::spawn(&maintenance, shared);
         lag::spawn(&maintenance, shared);
         restore::spawn(&maintenance, shared);
         scrub::spawn(&maintenance, shared);
@@ -129,7 +131,7 @@ impl Jobs {
 
     /// Stops all jobs after one last flush. Returns whether that flush was complete.
     pub(crate) async fn stop(&self, shared: &Shared) -> bool {
-        let _ = timeout(SHUTDOWN_GRACE, shared.pause.begin()).await;
+        let _ = timeout(SHUTDOWN_GRACE, shared.pause.shut_down()).await;
         self.maintenance.stop().await;
         let is_flushed = flush_all(shared).await;
         self.backup.stop().await;

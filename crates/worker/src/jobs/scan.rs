@@ -97,7 +97,7 @@ async fn scan<J: SpaceJob>(
 
 async fn run<J: SpaceJob>((shared, spaces): Context, space: ContentId) -> Result<Next, Error> {
     if J::IS_PAUSABLE {
-        drop(shared.pause.permit().await);
+        shared.pause.resumed().await;
     }
     let Some(lease) = shared.lease_for(&space) else {
         return Ok(Next::Done);

@@ -210,7 +210,7 @@ impl SpaceTask {
             Effect::ReadKey(read_key) => {
                 self.read_key = Some(read_key);
                 let open = &self.shared.open_spaces;
-                open.is_held_as(self.space, self.held_as());
+                open.set_state(self.space, self.held_as());
             }
             Effect::Count(count) => self.metrics().count(count),
             // The store may say so before the lease is known to be lost, or the space to be held no

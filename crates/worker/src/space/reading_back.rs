@@ -343,9 +343,11 @@ impl SpaceTask {
                 }
                 // Whoever asked for it is answered when it is done.
                 read_back @ Input::ReadBack { .. } => joining.push_back(read_back),
-                Input::LetGo { done, .. } => {
+                Input::LetGo { who, done } => {
                     let _ = done.send(());
-                    next = Next::End;
+                    if self.lets_go(who).is_some() {
+                        next = Next::End;
+                    }
                 }
                 Input::Message { .. }
                 | Input::Barrier(..)

@@ -1,4 +1,4 @@
-//! Applies pending passes, and disconnects peers when their space's hosting state changes.
+//! Applies the pending passes that a crash or an attach left.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,46 +8,19 @@ use minca_record::content_id::ContentId;
 use store::{Lease, StoreError};
 
 use super::scan::{Found, SpaceJob};
-use crate::hosting::{Carrying, PassReader, let_go_changed};
+use crate::hosting::PassReader;
 use crate::shared::Shared;
-
-/// How often to poll for changes made by other processes.
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(300);
 
-type Context = (Arc<Shared>, Arc<Carrying>);
-
 pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
-    let Some(carrying) = &shared.carrying else {
+    if shared.carrying.is_none() {
         return;
-    };
+    }
     let (queues, job) = (&shared.queues, Job::new("passes").concurrency(2));
     queues
         .passes
         .spawn::<Passes>(runner, shared, job, "passes_scan", SCAN_INTERVAL);
-    let context = (Arc::clone(shared), Arc::clone(carrying));
-    let job = Job::new("disconnect").timeout(Duration::from_secs(10));
-    runner.spawn(job, &queues.disconnect, context.clone(), disconnect);
-    if carrying.others_write() {
-        let job = Job::new("hosting_poll").backoff(POLL_INTERVAL / 2, POLL_INTERVAL);
-        runner.spawn_periodic(job, POLL_INTERVAL, context, poll);
-    }
-}
-
-async fn poll((shared, carrying): Context) -> Result<(), Error> {
-    for shard in carrying.changed_shards(&shared.shards()).await? {
-        shared.queues.disconnect.trigger(None);
-        shared.queues.metadata.scan(shard);
-        shared.queues.passes.scan(shard);
-    }
-    Ok(())
-}
-
-async fn disconnect((shared, carrying): Context, space: Option<ContentId>) -> Result<Next, Error> {
-    let spaces = space.map_or_else(|| shared.open_spaces.all(), |space| vec![space]);
-    let_go_changed(&shared, &carrying, &spaces).await?;
-    Ok(Next::Done)
 }
 
 /// Applies one page of a carry space's pending passes.
