@@ -167,7 +167,16 @@ async fn an_unreachable_host_is_not_mistaken_for_a_stopped_one() {
             assert!(said(&output).contains(expected), "{}", said(&output));
         }
     }
-    assert!(folder.join("bucket-paused").exists());
+    let store = store::SqliteReader::open(folder)
+        .await
+        .unwrap()
+        .into_store();
+    assert!(
+        store::ControlStore::pause_state(&store)
+            .await
+            .unwrap()
+            .is_paused
+    );
     host.kill();
     assert!(
         holdfast(folder, &["bucket", "resume"])

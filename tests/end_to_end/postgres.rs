@@ -257,7 +257,7 @@ async fn a_host_that_stands_by_for_another_says_how_it_is_and_serves_once_a_leas
 }
 
 #[tokio::test]
-async fn pausing_from_another_data_folder_fails_while_a_host_serves_the_database() {
+async fn pausing_from_another_data_folder_reaches_the_running_host() {
     let server = Server::start();
     divide(&server, 1).await;
     let [own, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
@@ -268,12 +268,9 @@ async fn pausing_from_another_data_folder_fails_while_a_host_serves_the_database
         "--store-url-file",
         url.to_str().unwrap(),
     ];
-    let _host = crate::served::Served::start(own.path(), &flags);
+    let host = crate::served::Served::start(own.path(), &flags);
     let output = holdfast(other.path(), &server, &["bucket", "pause"]).await;
-    assert!(!output.status.success());
-    assert!(
-        said(&output).contains("nothing was changed"),
-        "{}",
-        said(&output)
-    );
+    assert!(output.status.success(), "{}", said(&output));
+    let metrics = crate::kit::metrics_at(host.metrics).await;
+    assert!(metrics.contains("\nminca_host_bucket_paused 1"));
 }

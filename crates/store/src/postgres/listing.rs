@@ -75,12 +75,18 @@ pub(super) async fn mark_listed(
     if matches!(begun, Err(StoreError::Fenced)) {
         // A former owner may just have clobbered a newer document: make the current owner rewrite it.
         let mut connection = pool.get().await?;
-        sqlx::query("UPDATE spaces SET revision = revision + 1 WHERE id = $1 AND revision > $2")
-            .bind(space.digest().as_slice())
-            .bind(to_integer(revision))
-            .execute(&mut *connection)
-            .await
-            .map_err(failed)?;
+        sqlx::query(
+            "WITH outdated AS (
+                 UPDATE spaces SET revision = revision + 1 WHERE id = $1 AND revision > $2
+                 RETURNING shard, id
+             )
+             INSERT INTO outbox (shard, space, kind) SELECT shard, id, 0 FROM outdated",
+        )
+        .bind(space.digest().as_slice())
+        .bind(to_integer(revision))
+        .execute(&mut *connection)
+        .await
+        .map_err(failed)?;
         connection.done();
     }
     let (mut transaction, space) = begun?;

@@ -23,13 +23,14 @@ async fn start(flush_after: Duration) -> (Running, BadVendor<dyn bucket::Objects
         flush_after,
         segment_bytes: 8_000,
         compact_after: Duration::ZERO,
-        is_paused: true,
         ..WorkerConfig::default()
     };
     let folder = tempfile::tempdir().unwrap();
     let bucket = BadVendor::without_faults(objects(&folder).await);
     let host = Running::start_through(folder, config, "db", Arc::new(bucket.clone()));
-    (host.await, bucket)
+    let host = host.await;
+    host.control.pause().await.unwrap();
+    (host, bucket)
 }
 
 /// A device connected to a space of its own.
@@ -91,7 +92,7 @@ async fn a_flush_ends_although_the_space_commits_during_every_upload() {
         }
     };
     tokio::select! {
-        is_flushed = host.worker.flush() => assert!(is_flushed),
+        flushed = host.control.flush() => flushed.unwrap(),
         () = commit_during_uploads => panic!("the flush chases new commits"),
     }
     assert_eq!(

@@ -20,13 +20,12 @@ const PER_MESSAGE: usize = 200;
 /// A test that waits longer than this hangs.
 const HANGS: Duration = Duration::from_secs(30);
 
-/// It looks for something to do all the time, and begins paused.
+/// It looks for something to do all the time.
 fn config() -> WorkerConfig {
     WorkerConfig {
         verify_threads: 1,
         segment_bytes: 4_096,
         compact_after: Duration::ZERO,
-        is_paused: true,
         ..WorkerConfig::default()
     }
 }
@@ -68,6 +67,7 @@ async fn nothing_is_rewritten_or_deleted_until_told_and_then_all_of_it_is() {
     let counted = Counted::new(objects(&folder).await);
     let through = Arc::new(counted.clone());
     let mut host = Running::start_through(folder, config(), "db", through.clone()).await;
+    host.control.pause().await.unwrap();
     let (held, gone) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
     write_and_edit(&mut host, &held).await;
     host.carry(&gone).await;
@@ -121,6 +121,7 @@ async fn nothing_is_proven_until_told() {
         ..config()
     };
     let host = Running::start_through(folder, config, "db", Arc::new(counted.clone())).await;
+    host.control.pause().await.unwrap();
     let proven = host.metrics.proofs.with_label_values(&["good"]);
     host.carry(&space(&[&key(1)], &[])).await;
     assert!(host.worker.flush().await);

@@ -48,36 +48,33 @@ pub(crate) struct Carrier {
 
 impl Carrier {
     pub(crate) async fn start() -> Carrier {
-        Carrier::start_in(tempfile::tempdir().unwrap(), Some(false)).await
+        Carrier::start_in(tempfile::tempdir().unwrap(), true).await
     }
 
-    /// One over what another left. `others_write`: whether others may change what is held; without
-    /// it nobody does anything for subscriptions.
-    pub(crate) async fn start_in(folder: tempfile::TempDir, others_write: Option<bool>) -> Carrier {
-        Carrier::start_with(folder, config(), others_write).await
+    /// Starts on an existing folder. Without `has_hosting`, passes are not applied.
+    pub(crate) async fn start_in(folder: tempfile::TempDir, has_hosting: bool) -> Carrier {
+        Carrier::start_with(folder, config(), has_hosting).await
     }
 
     pub(crate) async fn start_with(
         folder: tempfile::TempDir,
         config: WorkerConfig,
-        others_write: Option<bool>,
+        has_hosting: bool,
     ) -> Carrier {
         let objects = objects(&folder).await;
-        Carrier::start_through(folder, config, others_write, objects).await
+        Carrier::start_through(folder, config, has_hosting, objects).await
     }
 
     pub(crate) async fn start_through(
         folder: tempfile::TempDir,
         config: WorkerConfig,
-        others_write: Option<bool>,
+        has_hosting: bool,
         objects: Arc<dyn Objects>,
     ) -> Carrier {
         let store = Arc::new(open(&folder, "db").await);
-        let hosting = others_write.map(|others_write| Hosting {
+        let hosting = has_hosting.then(|| Hosting {
             store: Arc::clone(&store) as Arc<dyn HostingStore>,
             policy: Policy::free(None),
-            others_write,
-            changed: jobs::Queue::default(),
         });
         let stores = Stores {
             spaces: Arc::clone(&store) as Arc<dyn Store>,
@@ -113,7 +110,11 @@ impl Carrier {
         };
         let written = self.store.write_subscription(&change).await;
         assert_eq!(written.unwrap(), Written::Now);
-        self.host.worker.subscriptions_changed().await;
+        self.host
+            .control
+            .wait_applied(store::Scope::Subscription(id))
+            .await
+            .unwrap();
     }
 
     pub(crate) async fn attach(&self, account: &Account) {

@@ -81,7 +81,7 @@ async fn whoever_is_in_a_space_that_is_frozen_or_thawed_dials_again() {
 }
 
 #[tokio::test]
-async fn what_another_process_changes_is_found_out_where_there_may_be_one() {
+async fn polling_finds_a_change_that_was_not_notified() {
     // Whether the bucket is written to all the time, or not at all.
     for flush_after in [Duration::from_millis(10), Duration::from_secs(3_600)] {
         let config = WorkerConfig {
@@ -89,7 +89,7 @@ async fn what_another_process_changes_is_found_out_where_there_may_be_one() {
             ..config()
         };
         let folder = tempfile::tempdir().unwrap();
-        let mut carrier = Carrier::start_with(folder, config, Some(true)).await;
+        let mut carrier = Carrier::start_with(folder, config, true).await;
         let mut account = Account::new(1);
         let club = space(&[&key(1)], &[]);
         carrier.have_carried(&mut account, &club).await;
@@ -177,7 +177,7 @@ async fn a_bucket_that_says_nothing_keeps_nobody_in() {
     let folder = tempfile::tempdir().unwrap();
     let vendor = BadVendor::without_faults(objects(&folder).await);
     let objects = Arc::new(vendor.clone());
-    let mut carrier = Carrier::start_through(folder, config(), Some(false), objects).await;
+    let mut carrier = Carrier::start_through(folder, config(), true, objects).await;
     let mut account = Account::new(1);
     let (club, choir) = (space(&[&key(1)], &[]), space(&[&key(1), &key(2)], &[]));
     let pass = carrier.have_carried(&mut account, &club).await;

@@ -58,13 +58,13 @@ async fn a_pass_that_nobody_read_before_a_crash_is_read_at_the_next_start() {
     let club = space(&[&key(1)], &[]);
     carrier.attach(&account).await;
     let folder = carrier.stop().await;
-    let mut carrier = Carrier::start_in(folder, None).await;
+    let mut carrier = Carrier::start_in(folder, false).await;
     let pass = account.pass(&club, None);
     carrier.write(1, &account, &pass).await;
     assert!(!carrier.is_held(&club).await);
     let folder = carrier.stop().await;
 
-    let carrier = Carrier::start_in(folder, Some(false)).await;
+    let carrier = Carrier::start_in(folder, true).await;
     carrier.until_held(&club, true).await;
 }
 
@@ -138,7 +138,7 @@ async fn a_space_is_served_as_soon_as_its_pass_is_acknowledged() {
 
 #[tokio::test]
 async fn a_carry_space_does_not_open_until_its_pending_passes_are_applied() {
-    let mut carrier = Carrier::start_in(tempfile::tempdir().unwrap(), None).await;
+    let mut carrier = Carrier::start_in(tempfile::tempdir().unwrap(), false).await;
     let mut account = Account::new(1);
     let club = space(&[&key(1)], &[]);
     carrier.attach(&account).await;
@@ -146,7 +146,7 @@ async fn a_carry_space_does_not_open_until_its_pending_passes_are_applied() {
     carrier.write(1, &account, &pass).await;
     carrier.fail_at("INSERT ON passes").await;
 
-    let mut carrier = Carrier::start_in(carrier.stop().await, Some(false)).await;
+    let mut carrier = Carrier::start_in(carrier.stop().await, true).await;
     let (carry, read_key) = (account.carry.id(), *account.carry.read_key().unwrap());
     let front = &mut carrier.host.front;
     front.admit_on(2, carry, account.did(), read_key).await;

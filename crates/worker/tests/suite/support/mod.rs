@@ -36,6 +36,7 @@ const HANGS: Duration = Duration::from_secs(20);
 /// A worker and what it works over.
 pub struct Running {
     pub worker: Worker,
+    pub control: ::store::Control,
     pub front: Front,
     pub store: Arc<FaultyStore>,
     pub folder: tempfile::TempDir,
@@ -122,6 +123,7 @@ impl Running {
         .unwrap();
         Running {
             worker,
+            control: ::store::Control::new(store.clone()),
             front: Front::new(front),
             store,
             folder,

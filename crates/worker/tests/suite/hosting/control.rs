@@ -1,0 +1,209 @@
+//! Control changes that a third process makes to two workers on one Postgres database.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bucket::{DeletionKind, Objects};
+use hosting::policy::Policy;
+use hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::constitution::Constitution;
+use store::postgres::{PostgresOptions, migrate};
+use store::{
+    ClusterStore, Control, ControlError, Holder, NewSpace, PostgresStore, Reasons, Scope, Shard,
+    Store, SubscriptionChange, Subscriptions, Suspended,
+};
+use testkit::bad_vendor::{BadVendor, PutFault};
+use testkit::pen::{Pen, key, space};
+use testkit::postgres_server::Server;
+use testkit::{eventually, eventually_eq};
+use worker::{Hosting, Stores, WorkerConfig};
+
+use super::carrier::{Account, words};
+use crate::support::{Running, objects};
+
+const AN_HOUR: Duration = Duration::from_secs(3_600);
+const SHARDS: u32 = 4;
+
+struct Cluster {
+    store: Arc<PostgresStore>,
+    control: Control,
+    bucket: BadVendor<dyn Objects>,
+    options: PostgresOptions,
+    _resources: (Server, tempfile::TempDir),
+}
+
+impl Cluster {
+    async fn new() -> Cluster {
+        let (server, folder) = (Server::start(), tempfile::tempdir().unwrap());
+        let options = PostgresOptions::new(&server.url(), 8, AN_HOUR).unwrap();
+        migrate(&options, Some(SHARDS)).await.unwrap();
+        let store = Arc::new(PostgresStore::open(&options).await.unwrap());
+        Cluster {
+            control: Control::new(store.clone()),
+            store,
+            bucket: BadVendor::without_faults(objects(&folder).await),
+            options,
+            _resources: (server, folder),
+        }
+    }
+
+    async fn worker(&self, id: u8) -> Running {
+        let store = Arc::new(PostgresStore::open(&self.options).await.unwrap());
+        let stores = Stores {
+            spaces: store.clone(),
+            hosting: Some(Hosting {
+                store,
+                policy: Policy::free(None),
+            }),
+        };
+        let config = WorkerConfig {
+            verify_threads: 1,
+            ..WorkerConfig::default()
+        };
+        let (folder, bucket) = (tempfile::tempdir().unwrap(), Arc::new(self.bucket.clone()));
+        Running::start_with(folder, config, stores, Holder([id; 16]), bucket).await
+    }
+
+    async fn two_workers(&self) -> [Running; 2] {
+        let workers = [self.worker(1).await, self.worker(2).await];
+        eventually!(workers.iter().all(|it| it.metrics.shards.get() == 2));
+        workers
+    }
+
+    /// Spaces in the matching shards, each with its founder's pen.
+    fn spaces<const N: usize>(&self, matches: impl Fn(Shard) -> bool) -> [(Constitution, Pen); N] {
+        let mut spaces = (1..).filter_map(|number| {
+            let space = space(&[&key(number)], &[]);
+            let pen = Pen::new(key(number), &space);
+            matches(self.store.shard_of(&space.id())).then_some((space, pen))
+        });
+        std::array::from_fn(|_| spaces.next().unwrap())
+    }
+}
+
+#[tokio::test]
+async fn passes_suspension_and_detach_reach_another_workers_peers() {
+    let cluster = Cluster::new().await;
+    let (store, control) = (&cluster.store, &cluster.control);
+    let mut workers = cluster.two_workers().await;
+    let mut account = Account::new(1);
+    let carry = NewSpace::from(&account.carry);
+    workers.sort_by_key(|it| it.worker.holds(store.shard_of(&carry.space)));
+    let [mut owner, mut carrier] = workers;
+    let [(club, _)] = cluster.spaces(|shard| owner.worker.holds(shard));
+    let mut subscription = Subscription::new(SubscriptionId::Account(account.did()), 1);
+    subscription.carry = Some(account.carry());
+    let change = SubscriptionChange {
+        asked: Some(&carry),
+        ..SubscriptionChange::new(&subscription, None)
+    };
+    store.write_subscription(&change).await.unwrap();
+    carrier
+        .front
+        .admit_on(1, carry.space, account.did(), carry.read_key.unwrap())
+        .await;
+    carrier.front.next(1).await;
+    carrier.front.push(1, &account.pass(&club, None)).await;
+    carrier.front.next_stored(1).await;
+    owner.front.join(2, club.id(), account.did()).await;
+
+    // The handler crashes after its commit, so no notification is sent.
+    let target = Suspended::Account(account.did());
+    store.suspend(&target, true).await.unwrap();
+    assert_eq!(carrier.front.next_code(1).await, 4003);
+    assert_eq!(owner.front.next_code(2).await, 4003);
+    store.suspend(&target, false).await.unwrap();
+    control
+        .wait_applied(Scope::Account(account.did()))
+        .await
+        .unwrap();
+    owner.front.join(3, club.id(), account.did()).await;
+
+    let replaces = Some(subscription.revision);
+    subscription.detach();
+    let change = SubscriptionChange::new(&subscription, replaces);
+    store.write_subscription(&change).await.unwrap();
+    control
+        .wait_applied(Scope::Subscription(subscription.id))
+        .await
+        .unwrap();
+    assert_eq!(owner.metrics.spaces.with_label_values(&["open"]).get(), 0);
+    assert_eq!(owner.front.next_code(3).await, 4003);
+}
+
+#[tokio::test]
+async fn a_dead_owner_delays_only_its_own_shard_and_its_successor_finishes_the_work() {
+    let cluster = Cluster::new().await;
+    let (store, control) = (&cluster.store, &cluster.control);
+    let dead = store
+        .acquire_leases(Holder([9; 16]), &[Shard(0)], AN_HOUR)
+        .await
+        .unwrap();
+    let worker = cluster.worker(1).await;
+    let [(healthy, _)] = cluster.spaces(|shard| shard != Shard(0));
+    let [(stranded, _)] = cluster.spaces(|shard| shard == Shard(0));
+    let impatient = control.clone().with_timeout(Duration::from_millis(100));
+    let result = impatient.carry(&NewSpace::from(&stranded)).await;
+    assert!(matches!(result, Err(ControlError::Pending)), "{result:?}");
+    control.carry(&NewSpace::from(&healthy)).await.unwrap();
+    assert!(control.delete(healthy.id()).await.unwrap());
+    eventually_eq!(worker.metrics.deletions.count(DeletionKind::Space), 1);
+
+    let flush = tokio::spawn(async move { impatient.flush().await });
+    eventually_eq!(store.control().flush_status().await.unwrap().len(), 1);
+    assert!(!flush.is_finished());
+    store.release_leases(&dead).await.unwrap();
+    flush.await.unwrap().unwrap();
+    assert_eq!(store.unlisted(&stranded.id()).await.unwrap(), None);
+    control
+        .wait_applied(Scope::Space(stranded.id()))
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn flush_and_pause_cover_all_workers_and_a_hung_flush_delays_no_other_change() {
+    let cluster = Cluster::new().await;
+    let (store, control) = (&cluster.store, &cluster.control);
+    let mut workers = cluster.two_workers().await;
+    for host in &mut workers {
+        let [(space, mut pen)] = cluster.spaces(|shard| host.worker.holds(shard));
+        control.carry(&NewSpace::from(&space)).await.unwrap();
+        host.front.join(1, space.id(), key(1).did()).await;
+        host.front.push(1, &words(&mut pen, "a")).await;
+        host.front.next_stored(1).await;
+    }
+    control.flush().await.unwrap();
+    assert!(workers.iter().all(|it| it.metrics.segments.get() == 1));
+
+    let [first, mut second] = workers;
+    let [(deleted, _), (hung, _)] = cluster.spaces(|shard| second.worker.holds(shard));
+    cluster
+        .bucket
+        .break_puts(&hung.id().to_string(), PutFault::Hang);
+    control.carry(&NewSpace::from(&hung)).await.unwrap();
+    let (flusher, pauser) = (control.clone(), control.clone());
+    let flush = tokio::spawn(async move { flusher.flush().await });
+    eventually!(cluster.bucket.broken_puts() > 0);
+
+    let step = second.control.maintenance_permit().await.unwrap().unwrap();
+    let pause = tokio::spawn(async move { pauser.pause().await });
+    eventually!(first.worker.is_paused() && second.worker.is_paused());
+    assert!(control.delete(deleted.id()).await.unwrap());
+    assert_eq!(second.front.next_code(1).await, 4003);
+    eventually_eq!(
+        store.control().workers_behind(1).await.unwrap(),
+        [Holder([2; 16])]
+    );
+    assert!(!pause.is_finished() && !flush.is_finished());
+    drop(step);
+    pause.await.unwrap().unwrap();
+
+    let third = cluster.worker(3).await;
+    assert!(third.worker.is_paused());
+    let deletions =
+        || [&first, &second, &third].map(|it| it.metrics.deletions.count(DeletionKind::Space));
+    assert_eq!(deletions(), [0; 3]);
+    control.resume().await.unwrap();
+    eventually_eq!(store.why_held(&deleted.id()).await.unwrap(), None);
+}
