@@ -271,6 +271,6 @@ async fn pausing_from_another_data_folder_reaches_the_running_host() {
     let host = crate::served::Served::start(own.path(), &flags);
     let output = holdfast(other.path(), &server, &["bucket", "pause"]).await;
     assert!(output.status.success(), "{}", said(&output));
-    let metrics = crate::kit::metrics_at(host.metrics).await;
+    let metrics = crate::kit::metrics_at(host.metrics_listening).await;
     assert!(metrics.contains("\nminca_host_bucket_paused 1"));
 }

@@ -86,10 +86,17 @@ async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic() {
     let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
     let metrics = kit.host().metrics_listening();
     server.fill_small_disk();
-    // One failed write, which is never retried.
-    let (_, space) = found(Visibility::Private);
+    let (account, space) = found(Visibility::Private);
     let row = space_file::read(&space.as_handed_around().canonical(), None).unwrap();
     kit.host().worker().carry(&row).await.unwrap_err();
+    // The worker sees one brief failure, and from then on only its own probe writes.
+    server.run_sql("ALTER TABLE spaces RENAME read_key TO misplaced");
+    let (url, mut device) = (kit.url(), kit.device(&account, &space, true));
+    tokio::select! {
+        _ = member::client::Connection::open(&url, &mut device, Default::default()) => {}
+        () = async { eventually!(logged().contains("does not match a statement")) } => {}
+    }
+    server.run_sql("ALTER TABLE spaces RENAME misplaced TO read_key");
     eventually!(answers(metrics, "/ready", 503, "disk is full; free space").await);
     assert!(answers(metrics, "/live", 200, "").await);
 

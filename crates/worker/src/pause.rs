@@ -3,10 +3,10 @@
 //! The cached state only parks and cancels jobs. Every permit is checked against the database.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use prometheus::IntGauge;
-use store::{Control, Store, StoreError};
+use store::{Control, PauseState, Store, StoreError};
 use tokio::sync::{RwLockReadGuard, watch};
 
 /// Grants permits for maintenance steps.
@@ -15,28 +15,42 @@ pub(crate) struct Pause {
     control: Control,
     is_paused: watch::Sender<bool>,
     is_shut_down: AtomicBool,
+    /// The version of the current pause; 0 if there is none.
+    paused_at: AtomicI64,
     gauge: IntGauge,
 }
 
 impl Pause {
     /// Reads the current state. `gauge` is 1 while paused.
     pub(crate) async fn load(store: Arc<dyn Store>, gauge: IntGauge) -> Result<Pause, StoreError> {
-        let is_paused = store.control().pause_state().await?.is_paused;
-        gauge.set(is_paused.into());
-        Ok(Pause {
+        let pause = Pause {
             control: Control::new(Arc::clone(&store)),
             store,
-            is_paused: watch::Sender::new(is_paused),
+            is_paused: watch::Sender::new(true),
             is_shut_down: AtomicBool::new(false),
+            paused_at: AtomicI64::new(0),
             gauge,
-        })
+        };
+        pause.reload().await?;
+        Ok(pause)
     }
 
-    /// Caches the database's state.
-    pub(crate) fn set(&self, is_paused: bool) {
+    /// Reads the state into the cache. Reinstates a pause that a database rollback has lost.
+    pub(crate) async fn reload(&self) -> Result<PauseState, StoreError> {
+        let store = self.store.control();
+        let mut state = store.pause_state().await?;
+        if state.version < self.paused_at.load(Ordering::SeqCst) {
+            state = PauseState {
+                is_paused: true,
+                version: store.set_paused(true).await?,
+            };
+        }
+        let paused_at = if state.is_paused { state.version } else { 0 };
+        self.paused_at.store(paused_at, Ordering::SeqCst);
         self.is_paused
-            .send_modify(|it| *it = is_paused || self.is_shut_down.load(Ordering::SeqCst));
-        self.gauge.set(is_paused.into());
+            .send_modify(|it| *it = state.is_paused || self.is_shut_down.load(Ordering::SeqCst));
+        self.gauge.set(state.is_paused.into());
+        Ok(state)
     }
 
     /// Waits for the steps in progress.

@@ -172,8 +172,7 @@ async fn flush(shared: Arc<Shared>, (): ()) -> Result<Next, Error> {
 /// Follows the pause state, and acknowledges a pause once no step is in progress.
 async fn pause(shared: Arc<Shared>, (): ()) -> Result<Next, Error> {
     let store = shared.store.control();
-    let state = store.pause_state().await?;
-    shared.pause.set(state.is_paused);
+    let state = shared.pause.reload().await?;
     if !store
         .workers_behind(state.version)
         .await?

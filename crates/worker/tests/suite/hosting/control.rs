@@ -29,7 +29,8 @@ struct Cluster {
     control: Control,
     bucket: BadVendor<dyn Objects>,
     options: PostgresOptions,
-    _resources: (Server, tempfile::TempDir),
+    server: Server,
+    _folder: tempfile::TempDir,
 }
 
 impl Cluster {
@@ -43,7 +44,8 @@ impl Cluster {
             store,
             bucket: BadVendor::without_faults(objects(&folder).await),
             options,
-            _resources: (server, folder),
+            server,
+            _folder: folder,
         }
     }
 
@@ -198,6 +200,12 @@ async fn flush_and_pause_cover_all_workers_and_a_hung_flush_delays_no_other_chan
     assert!(!pause.is_finished() && !flush.is_finished());
     drop(step);
     pause.await.unwrap().unwrap();
+
+    // A failover loses the pause.
+    cluster
+        .server
+        .run_sql("UPDATE bucket_pause SET is_paused = false, version = 0");
+    eventually!(store.control().pause_state().await.unwrap().is_paused);
 
     let third = cluster.worker(3).await;
     assert!(third.worker.is_paused());
