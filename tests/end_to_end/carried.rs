@@ -251,7 +251,10 @@ async fn spaces_with_unreadable_passes_survive_a_restore() {
     kit.restart().await;
     assert!(sweep(&kit).await.ran);
     // The registry, the carry space and the notes.
-    assert_eq!(kit.host().worker().carried(None, 9).await.unwrap().len(), 3);
+    assert_eq!(
+        kit.host().control().carried(None, 9).await.unwrap().len(),
+        3
+    );
     keep_secret(&mut kit, &device);
     kit.finish().await;
 }
@@ -270,7 +273,7 @@ async fn a_closed_carry_space_is_replaced_by_the_next_generation() {
         let carry = own_space::carry_space(folder.account(), &kit.host().did(), generation)
             .unwrap()
             .id();
-        let hosted = kit.host().worker().carried(None, 9).await.unwrap();
+        let hosted = kit.host().control().carried(None, 9).await.unwrap();
         assert!(hosted.iter().any(|it| it.space == carry), "{generation}");
     };
     use_host(0).await;

@@ -17,11 +17,11 @@ async fn a_deleted_space_leaves_nothing_and_may_come_back_empty() {
         .sync_until_level(&mut device, WAIT)
         .await
         .unwrap();
-    assert!(kit.host().worker().flush().await);
+    kit.host().control().flush().await.unwrap();
     let folder = kit.bucket().join(space.id().to_string());
     assert!(folder.exists());
 
-    assert!(kit.host().worker().delete(space.id()).await.unwrap());
+    assert!(kit.host().control().delete(space.id()).await.unwrap());
     let ended = connection.drive(&mut device, WAIT, |_| false).await;
     ended.expect_err("nobody stays in it");
     let line = "minca_host_deletions_total{kind=\"space\"} 1\n";
@@ -31,7 +31,7 @@ async fn a_deleted_space_leaves_nothing_and_may_come_back_empty() {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
     assert!(!folder.exists() || std::fs::read_dir(&folder).unwrap().next().is_none());
-    assert!(!kit.host().worker().delete(space.id()).await.unwrap());
+    assert!(!kit.host().control().delete(space.id()).await.unwrap());
 
     // Its devices bring back what they hold.
     kit.carry(&space).await;

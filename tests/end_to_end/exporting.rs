@@ -86,16 +86,16 @@ async fn a_space_leaves_a_running_host_and_is_the_same_at_another() {
         }
         there.until_restored(1).await;
         serves_all(&mut there, &filled).await;
-        assert!(there.host().worker().flush().await);
+        there.host().control().flush().await.unwrap();
         filled.kit.stop().await;
         let came = stored(&there.config(), id).await;
         let left = stored(&filled.kit.config(), id).await;
         assert_eq!(came.0, left.0);
         assert_eq!(came.1, left.1);
         let door = |carried: &[store::CarriedSpace]| carried[0].read_key;
-        let here = there.host().worker().carried(None, 9).await.unwrap();
+        let here = there.host().control().carried(None, 9).await.unwrap();
         filled.kit.restart().await;
-        let before = filled.kit.host().worker().carried(None, 9).await.unwrap();
+        let before = filled.kit.host().control().carried(None, 9).await.unwrap();
         assert_eq!(door(&here), door(&before));
         there.finish().await;
         filled.kit.finish().await;
@@ -167,7 +167,7 @@ async fn spaces_leave_a_host_on_postgres_and_unpacked_they_are_a_bucket_to_resto
 
     let mut reader = PostgresReader::open(&options).await.unwrap();
     let held = reader.held(&filled.space.id()).await.unwrap().unwrap();
-    let here = there.host().worker().carried(None, 9).await.unwrap();
+    let here = there.host().control().carried(None, 9).await.unwrap();
     let here = here
         .iter()
         .find(|it| it.space == filled.space.id())
@@ -215,7 +215,7 @@ async fn what_is_not_held_or_not_whole_is_refused_and_leaves_nothing() {
         "{told}"
     );
     assert_eq!(
-        there.host().worker().carried(None, 9).await.unwrap().len(),
+        there.host().control().carried(None, 9).await.unwrap().len(),
         0
     );
     there.finish().await;

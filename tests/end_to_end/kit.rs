@@ -127,7 +127,7 @@ impl Kit {
     pub async fn carry(&mut self, space: &Space) {
         let json = space.as_handed_around().canonical();
         let space = space_file::read(&json, None).unwrap();
-        self.host().worker().carry(&space).await.unwrap();
+        self.host().control().carry(&space).await.unwrap();
         self.secrets.push(space.space.to_string());
         self.secrets
             .extend(space.read_key.map(|key| key.to_string()));

@@ -38,7 +38,7 @@ async fn spaces_are_held_and_let_go_by_command_while_the_host_runs_and_while_it_
         said(&added)
     );
     assert_eq!(
-        kit.host().worker().carried(None, 10).await.unwrap().len(),
+        kit.host().control().carried(None, 10).await.unwrap().len(),
         1
     );
     let again = holdfast(&folder, &["carry", "add", file]).await;
@@ -57,7 +57,7 @@ async fn spaces_are_held_and_let_go_by_command_while_the_host_runs_and_while_it_
     assert!(!removed_again.status.success());
     kit.restart().await;
     assert_eq!(
-        kit.host().worker().carried(None, 10).await.unwrap().len(),
+        kit.host().control().carried(None, 10).await.unwrap().len(),
         0
     );
     kit.finish().await;
@@ -111,7 +111,7 @@ async fn what_is_no_space_is_refused_with_what_was_expected() {
     .await;
     assert!(said(&added).contains("public"), "{}", said(&added));
     assert_eq!(
-        kit.host().worker().carried(None, 10).await.unwrap().len(),
+        kit.host().control().carried(None, 10).await.unwrap().len(),
         0
     );
     kit.finish().await;

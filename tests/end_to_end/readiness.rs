@@ -88,7 +88,7 @@ async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic() {
     server.fill_small_disk();
     let (account, space) = found(Visibility::Private);
     let row = space_file::read(&space.as_handed_around().canonical(), None).unwrap();
-    kit.host().worker().carry(&row).await.unwrap_err();
+    kit.host().control().carry(&row).await.unwrap_err();
     // The worker sees one brief failure, and from then on only its own probe writes.
     server.run_sql("ALTER TABLE spaces RENAME read_key TO misplaced");
     let (url, mut device) = (kit.url(), kit.device(&account, &space, true));

@@ -171,7 +171,14 @@ async fn a_newer_socket_of_one_device_replaces_the_older() {
 async fn peers_of_a_space_held_no_more_are_let_go() {
     let mut host = Connected::start(LinkKind::Channel, Visibility::Public, true).await;
     let space = host.space.id();
-    assert!(host.kit.host().worker().stop_carrying(space).await.unwrap());
+    assert!(
+        host.kit
+            .host()
+            .control()
+            .stop_carrying(space)
+            .await
+            .unwrap()
+    );
     let ended = host.how_it_ends().await;
     assert!(ended.contains("4003"), "{ended}");
     let refused = Connection::open(&host.kit.url(), &mut host.device, Options::default()).await;

@@ -54,7 +54,7 @@ async fn comes_back(mut kit: Kit) {
         .await
         .unwrap();
     // In two segments at least, the second of which follows the first.
-    assert!(kit.host().worker().flush().await);
+    kit.host().control().flush().await.unwrap();
     let edit = device.edit(first.key(), body("edited"), now()).unwrap();
     connection.push(&mut device, &edit).await.unwrap();
     connection
@@ -89,7 +89,7 @@ async fn comes_back(mut kit: Kit) {
     connection.sync_until_level(&mut other, WAIT).await.unwrap();
     connection.close(&mut other).await;
     kit.until_restored(2).await;
-    assert!(kit.host().worker().flush().await);
+    kit.host().control().flush().await.unwrap();
     let metrics = kit.metrics().await;
     assert!(
         metrics.contains("minca_host_segments_total 1\n"),

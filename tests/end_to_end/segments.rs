@@ -74,13 +74,13 @@ async fn a_bucket_that_fails_is_not_asked_for_each_space_and_gets_everything_lat
         connection.close(&mut device).await;
     }
     server.throttle(usize::MAX);
-    assert!(!kit.host().worker().flush().await);
+    assert!(kit.host().control().flush().await.is_err());
     let asked = usize::MAX - server.left_to_throttle();
     // Each request is made six times, and there are two for each space.
     assert!(asked < SPACES * 6, "{asked} requests");
 
     server.throttle(0);
-    assert!(kit.host().worker().flush().await);
+    kit.host().control().flush().await.unwrap();
     assert_eq!(segments(&server.bucket_folder()).len(), SPACES);
     let warned = kit.look_back().await;
     assert!(
@@ -176,10 +176,14 @@ async fn the_bucket_lists_the_spaces_that_are_held() {
     let document = kit
         .bucket()
         .join(format!("host/carried/{}.json", space.id()));
-    assert!(kit.host().worker().flush().await);
+    kit.host().control().flush().await.unwrap();
     assert!(document.exists());
-    kit.host().worker().stop_carrying(space.id()).await.unwrap();
-    assert!(kit.host().worker().flush().await);
+    kit.host()
+        .control()
+        .stop_carrying(space.id())
+        .await
+        .unwrap();
+    kit.host().control().flush().await.unwrap();
     assert!(!document.exists());
     kit.finish().await;
 }

@@ -83,7 +83,7 @@ pub async fn fill_at(mut kit: Kit, visibility: Visibility, notes: usize) -> Stop
         guest.create("app.note", body(&text), now()).unwrap();
     }
     sync(&kit, &mut guest).await;
-    assert!(kit.host().worker().flush().await);
+    kit.host().control().flush().await.unwrap();
 
     for (number, key) in keys.iter().enumerate() {
         match number % 4 {

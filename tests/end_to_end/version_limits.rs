@@ -64,7 +64,7 @@ async fn upload(kit: &mut Kit) -> (Replica, Vec<Version>) {
     // A second commit has to find the collections that the first one created.
     versions.extend(firsts.map(|first| writer.edit(first.key(), body("edited"), now()).unwrap()));
     sync(kit, &mut writer).await;
-    assert!(kit.host().worker().flush().await);
+    kit.host().control().flush().await.unwrap();
     (writer, versions)
 }
 

@@ -32,7 +32,7 @@ async fn execute(kit: &Kit, statement: String) {
 
 /// Takes a hot backup.
 async fn back_up(kit: &Kit) {
-    assert!(kit.host().worker().flush().await);
+    kit.host().control().flush().await.unwrap();
     let file = kit.config().data.join("backup");
     execute(kit, format!("VACUUM INTO '{}'", file.display())).await;
 }
@@ -188,7 +188,7 @@ async fn removed_members_and_removed_spaces_stay_removed() {
     sync(&kit, &mut founder).await;
     assert!(
         kit.host()
-            .worker()
+            .control()
             .stop_carrying(removed.id())
             .await
             .unwrap()
@@ -218,7 +218,10 @@ async fn a_subscription_made_after_the_backup_is_recovered() {
     kit.restart().await;
     kit.until_restored(3).await;
     assert!(sweep(&kit).await.ran);
-    assert_eq!(kit.host().worker().carried(None, 9).await.unwrap().len(), 3);
+    assert_eq!(
+        kit.host().control().carried(None, 9).await.unwrap().len(),
+        3
+    );
     assert!(kit.look_back().await[0].contains("subscriptions=1"));
 }
 

@@ -27,7 +27,7 @@ async fn a_host_at_rest_asks_its_bucket_for_nothing() {
     let version = Pen::new(key(1), &held).write(&Draft::first("a", "words"));
     host.front.push(1, &version).await;
     host.front.next_stored(1).await;
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
     assert!(counted.take().puts > 0);
     // Work that the flush triggered may still be finishing.
     eventually_eq!(

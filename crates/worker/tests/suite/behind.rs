@@ -24,7 +24,7 @@ async fn a_bucket_that_takes_nothing_falls_behind_and_devices_write_on() {
     let bound = host.metrics.behind_bound.with_label_values(&["write"]);
     let held = space(&[&key(1)], &[]);
     host.carry(&held).await;
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
 
     vendor.fail_one_in(1);
     vendor.misbehave();

@@ -45,7 +45,7 @@ impl Tenant {
     async fn join(host: &mut Running, connection: u64) -> Tenant {
         let hosted = space(&[&key(connection)], &[]);
         host.carry(&hosted).await;
-        assert!(host.worker.flush().await);
+        host.control.flush().await.unwrap();
         host.front
             .join(connection, hosted.id(), key(connection).did())
             .await;
@@ -162,22 +162,22 @@ async fn hanging_compaction_and_deletion_block_only_their_own_spaces() {
     let stuck = Tenant::join(&mut host, 2).await;
     let mut healthy = Tenant::join(&mut host, 3).await;
     let first = compacted.write(&mut host.front, 1).await;
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
     let edit = compacted.pen.write(&Draft::after(&first, Some("edited")));
     host.front.push(1, &edit).await;
     host.front.next_stored(1).await;
-    assert!(host.worker.delete(stuck.space).await.unwrap());
-    assert!(host.worker.flush().await);
+    assert!(host.control.delete(stuck.space).await.unwrap());
+    host.control.flush().await.unwrap();
     for space in [compacted.space, stuck.space] {
         bucket.break_puts(&space.to_string(), PutFault::Hang);
     }
-    host.worker.go_on();
+    host.control.resume().await.unwrap();
     eventually_eq!(bucket.broken_puts(), 2);
 
     compacted.write(&mut host.front, 1).await;
     healthy.write(&mut host.front, 1).await;
     eventually_eq!(healthy.unflushed(&*host.store).await, 0);
-    assert!(host.worker.delete(healthy.space).await.unwrap());
+    assert!(host.control.delete(healthy.space).await.unwrap());
     eventually_eq!(host.metrics.deletions.count(bucket::DeletionKind::Space), 1);
     assert_eq!(
         bucket.broken_puts(),

@@ -45,8 +45,8 @@ async fn a_start_with_nothing_to_write_asks_the_bucket_for_nothing() {
     for space in &spaces {
         host.carry(space).await;
     }
-    assert!(host.worker.flush().await);
-    assert!(host.worker.stop_carrying(spaces[0].id()).await.unwrap());
+    host.control.flush().await.unwrap();
+    assert!(host.control.stop_carrying(spaces[0].id()).await.unwrap());
     let (flushed, store, folder) = host.stop().await;
     assert!(flushed);
     store.close().await;
@@ -55,11 +55,11 @@ async fn a_start_with_nothing_to_write_asks_the_bucket_for_nothing() {
     let counted = Counted::new(objects(&folder).await);
     let host = Running::start_through(folder, config(), "db", Arc::new(counted.clone())).await;
     // Whatever a start leaves for later is done by then.
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
     assert_eq!(counted.take(), Requests::default());
     assert_eq!(listed(&host), sorted(&[spaces[1].id(), spaces[2].id()]));
     host.carry(&spaces[0]).await;
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
     let asked = counted.take();
     assert_eq!((asked.gets, asked.puts, asked.lists), (1, 1, 0));
 }
@@ -83,7 +83,7 @@ async fn what_changed_while_no_host_ran_is_listed_by_the_next_to_start() {
     drop(store);
 
     let host = Running::start_again(folder, config(), "db").await;
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
     assert_eq!(listed(&host), sorted(&[stays.id()]));
 }
 
@@ -110,7 +110,7 @@ async fn the_first_start_after_an_update_writes_some_records_at_once_and_each_on
 
     let counted = Counted::new(objects(&folder).await);
     let host = Running::start_through(folder, config(), "db", Arc::new(counted.clone())).await;
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
     assert_eq!(counted.take().puts, SPACES);
     let at_once = counted.most_gets_at_once();
     assert!((2..=8).contains(&at_once), "{at_once}");

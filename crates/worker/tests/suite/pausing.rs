@@ -48,7 +48,7 @@ async fn write_and_edit(host: &mut Running, held: &Constitution) {
         while stored < RECORDS {
             stored += host.front.next_stored(1).await.len();
         }
-        assert!(host.worker.flush().await);
+        host.control.flush().await.unwrap();
     }
 }
 
@@ -71,9 +71,9 @@ async fn nothing_is_rewritten_or_deleted_until_told_and_then_all_of_it_is() {
     let (held, gone) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
     write_and_edit(&mut host, &held).await;
     host.carry(&gone).await;
-    assert!(host.worker.flush().await);
-    assert!(host.worker.delete(gone.id()).await.unwrap());
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
+    assert!(host.control.delete(gone.id()).await.unwrap());
+    host.control.flush().await.unwrap();
     let compacted = host.metrics.compactions.with_label_values(&["done"]);
 
     counted.take();
@@ -83,10 +83,10 @@ async fn nothing_is_rewritten_or_deleted_until_told_and_then_all_of_it_is() {
 
     // Paused again between two steps of a compaction.
     let before = host.metrics.segments.get();
-    host.worker.go_on();
+    host.control.resume().await.unwrap();
     // Segments are the largest objects by far.
     until(|| counted.take().bytes_put > 2_000).await;
-    host.worker.pause().await;
+    host.control.pause().await.unwrap();
     assert_eq!(compacted.get(), 0);
     let between = host.metrics.segments.get();
     assert!(between > before, "the step that had begun was ended");
@@ -95,7 +95,7 @@ async fn nothing_is_rewritten_or_deleted_until_told_and_then_all_of_it_is() {
     let asked = counted.take();
     assert_eq!((asked.puts, asked.deletes, asked.lists), (0, 0, 0));
 
-    host.worker.go_on();
+    host.control.resume().await.unwrap();
     until(|| compacted.get() > 0 && host.metrics.deletions.count(bucket::DeletionKind::Space) > 0)
         .await;
     assert_eq!(host.metrics.paused.get(), 0);
@@ -103,7 +103,7 @@ async fn nothing_is_rewritten_or_deleted_until_told_and_then_all_of_it_is() {
     eventually_eq!(host.store.spaces_to_delete(Shard(0), 1).await.unwrap(), []);
     eventually_eq!(host.store.dropped_bodies(&held.id()).await.unwrap(), []);
 
-    host.worker.pause().await;
+    host.control.pause().await.unwrap();
     let bucket = Bucket::new(through, "").unwrap();
     let progress = Progress::default();
     let proof = prove_space(&*host.store, &bucket, &held.id(), Pace::full(), &progress).await;
@@ -124,7 +124,7 @@ async fn nothing_is_proven_until_told() {
     host.control.pause().await.unwrap();
     let proven = host.metrics.proofs.with_label_values(&["good"]);
     host.carry(&space(&[&key(1)], &[])).await;
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
     counted.take();
     for _ in 0..2 {
         let before = proven.get();
@@ -133,9 +133,9 @@ async fn nothing_is_proven_until_told() {
             (proven.get(), counted.take()),
             (before, Requests::default())
         );
-        host.worker.go_on();
+        host.control.resume().await.unwrap();
         until(|| proven.get() > before).await;
-        host.worker.pause().await;
+        host.control.pause().await.unwrap();
         // A proof that was under way reads no more.
         eventually_eq!(
             counted.during(Duration::from_millis(100)).await,

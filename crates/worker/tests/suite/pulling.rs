@@ -100,7 +100,7 @@ async fn two_hosts_whose_folders_are_kept_level_see_each_others_versions() {
         hosts[from].front.push(2, &version).await;
         hosts[from].front.next_stored(2).await;
         hosts[from].front.gone(2).await;
-        assert!(hosts[from].worker.flush().await);
+        hosts[from].control.flush().await.unwrap();
         bring(
             &folder_of(&hosts[from], &space),
             &folder_of(&hosts[to], &space),
@@ -113,7 +113,7 @@ async fn two_hosts_whose_folders_are_kept_level_see_each_others_versions() {
         eventually!(left().await.unwrap().is_empty());
     }
     for host in &hosts {
-        assert!(host.worker.flush().await);
+        host.control.flush().await.unwrap();
         assert_eq!(host.segments(), 3, "nobody writes the other's anew");
     }
 }
@@ -176,7 +176,7 @@ async fn what_others_wrote_is_never_rewritten_or_deleted_and_what_they_take_away
     host.front.join(1, space.id(), key(1).did()).await;
     eventually!(pulled(&host, "read") == 12);
     host.front.push(1, &last).await;
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
     let compacted = host.metrics.compactions.with_label_values(&["done"]);
     eventually!(compacted.get() > 0);
     assert!(theirs.iter().all(|file| file.exists()));
@@ -198,9 +198,9 @@ async fn what_others_wrote_is_never_rewritten_or_deleted_and_what_they_take_away
             .map(|file| std::fs::read_to_string(file).unwrap_or_default())
             .collect::<String>()
     };
-    eventually!(host.worker.flush().await && own().contains(&ids[0].to_string()));
+    eventually!(host.control.flush().await.is_ok() && own().contains(&ids[0].to_string()));
 
-    host.worker.delete(space.id()).await.unwrap();
+    host.control.delete(space.id()).await.unwrap();
     eventually!(host.metrics.deletions.count(bucket::DeletionKind::Space) == 1);
     assert!(theirs[1..].iter().all(|file| file.exists()));
 }
@@ -223,7 +223,7 @@ async fn a_copy_that_is_refused_is_not_taken_for_the_genuine_version() {
     host.front.next_stored(1).await;
     put(&host, &space, 2, &[&copy]);
     eventually!(pulled(&host, "read") == 2);
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
     assert_eq!(
         host.segments(),
         3,

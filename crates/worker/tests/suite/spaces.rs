@@ -91,7 +91,7 @@ async fn a_space_held_no_more_lets_everyone_go_and_nobody_in() {
     let (mut host, space, _) = running(quick()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.front.join(2, space.id(), key(2).did()).await;
-    assert!(host.worker.stop_carrying(space.id()).await.unwrap());
+    assert!(host.control.stop_carrying(space.id()).await.unwrap());
     assert_eq!(host.front.next_code(1).await, 4003);
     assert_eq!(host.front.next_code(2).await, 4003);
     host.front.admit(3, space.id(), key(3).did()).await;
@@ -127,7 +127,7 @@ async fn a_space_let_go_of_amid_a_commit_is_opened_with_what_that_wrote() {
     host.front.push(1, &note(&mut pen, "a")).await;
     host.store.around.until_a_commit_waits().await;
     // Lets everyone go; the commit is still under way.
-    host.worker.stop_carrying(space.id()).await.unwrap();
+    host.control.stop_carrying(space.id()).await.unwrap();
     host.carry(&space).await;
     assert_eq!(host.front.next_code(1).await, 4003);
     host.front.admit(2, space.id(), key(1).did()).await;
@@ -141,7 +141,7 @@ async fn a_space_let_go_of_amid_a_commit_is_opened_with_what_that_wrote() {
         "its sums lack what was committed"
     );
     // And the bucket gets it, though nobody waited for that commit.
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
     assert_eq!(host.segments(), 1);
 }
 
@@ -257,7 +257,10 @@ async fn a_bucket_that_fails_is_written_to_again() {
     host.front.join(1, space.id(), key(1).did()).await;
     host.front.push(1, &note(&mut pen, "a")).await;
     host.front.next_stored(1).await;
-    assert!(!host.worker.flush().await, "stored, and not in the bucket");
+    assert!(
+        host.control.flush().await.is_err(),
+        "stored, and not in the bucket"
+    );
     std::fs::remove_file(&blocks).unwrap();
     eventually!(host.segments() > 0);
 }
@@ -317,7 +320,7 @@ async fn a_bucket_that_fails_is_left_alone_for_a_while_whatever_is_due() {
     }
     assert!(tried() <= 2, "tried {} times", tried());
     std::fs::remove_file(&blocks).unwrap();
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
 }
 
 #[tokio::test]

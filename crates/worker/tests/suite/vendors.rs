@@ -63,8 +63,8 @@ async fn run(seed: u64) {
         host.front.push(2, &version).await;
         host.front.next_stored(2).await;
     }
-    host.worker.flush().await;
-    assert!(host.worker.delete(deleted.id()).await.unwrap());
+    host.control.flush().await.ok();
+    assert!(host.control.delete(deleted.id()).await.unwrap());
 
     let mut pen = Pen::new(key(1), &kept);
     let mut versions = Vec::new();
@@ -79,7 +79,7 @@ async fn run(seed: u64) {
     }
 
     vendor.behave();
-    while !host.worker.flush().await {}
+    while host.control.flush().await.is_err() {}
     let left = || host.store.spaces_to_delete(Shard(0), 1);
     eventually!(left().await.unwrap().is_empty());
     let before = stored(&host, &kept, &versions).await;
@@ -145,7 +145,7 @@ async fn write_some(
         host.front.next_stored(1).await;
         versions.push(version);
         if dice.random_ratio(1, 5) {
-            host.worker.flush().await;
+            host.control.flush().await.ok();
         }
     }
 }

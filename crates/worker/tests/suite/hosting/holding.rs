@@ -55,7 +55,7 @@ async fn whoever_is_in_a_space_that_is_frozen_or_thawed_dials_again() {
         let front = &mut carrier.host.front;
         front.join(connection, club.id(), key(1).did()).await;
         carrier.freeze(&account, &frozen).await;
-        carrier.host.worker.subscriptions_changed().await;
+        carrier.host.control.notify().await;
         let front = &mut carrier.host.front;
         assert_eq!(
             front.next_code(connection).await,
@@ -166,7 +166,7 @@ async fn what_the_operator_and_a_subscription_hold_stays_for_whoever_is_left() {
     let pass = account.pass(&club, None);
     carrier.write(1, &account, &pass).await;
     carrier.host.front.join(2, club.id(), key(1).did()).await;
-    assert!(carrier.host.worker.stop_carrying(club.id()).await.unwrap());
+    assert!(carrier.host.control.stop_carrying(club.id()).await.unwrap());
     let version = words(&mut Pen::new(key(1), &club), "a");
     carrier.host.front.push(2, &version).await;
     assert_eq!(carrier.host.front.next_stored(2).await, [id_of(&version)]);

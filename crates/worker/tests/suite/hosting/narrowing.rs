@@ -67,7 +67,7 @@ async fn what_nobody_asks_for_any_more_leaves_the_database_and_the_bucket() {
     carrier.write(2, &owner, &note).await;
     let own = owner.record("own", Object::new());
     carrier.write(3, &owner, &own).await;
-    assert!(carrier.host.worker.flush().await);
+    carrier.host.control.flush().await.unwrap();
     let bucket = Bucket::new(objects(&carrier.host.folder).await, "").unwrap();
     assert!(segments(&bucket, &held).await.contains("app.notes"));
 

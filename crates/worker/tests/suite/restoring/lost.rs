@@ -73,7 +73,7 @@ pub(crate) async fn lose_a_database_of(guests: u64, notes: usize) -> (tempfile::
         host.front.push(1, version).await;
         host.front.next_stored(1).await;
         // Some are superseded only once they are in the bucket.
-        assert!(host.worker.flush().await);
+        host.control.flush().await.unwrap();
     }
     let (flushed, store, folder) = host.stop().await;
     assert!(flushed);

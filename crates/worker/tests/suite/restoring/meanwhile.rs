@@ -82,7 +82,7 @@ async fn peers_write_to_each_other_while_the_rest_of_a_space_is_read_back() {
     vendor.let_go();
     until_all_is_back(&host).await;
     assert!(has(&host, &lost, id_of(&new)).await);
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
     let there = segments(&host.folder).len();
     assert_eq!(
         there,
@@ -164,7 +164,7 @@ async fn nothing_is_deleted_while_a_space_is_not_back() {
     host.front.join(1, lost.space.id(), key(2).did()).await;
     let other = space(&[&key(3)], &[]);
     host.carry(&other).await;
-    assert!(host.worker.delete(other.id()).await.unwrap());
+    assert!(host.control.delete(other.id()).await.unwrap());
     // It had its turn many times by then.
     tokio::time::sleep(Duration::from_millis(200)).await;
     let waiting = host.store.spaces_to_delete(Shard(0), 9).await.unwrap();

@@ -96,7 +96,7 @@ async fn what_the_bucket_has_is_read_back_in_the_background_and_not_written_agai
     until_all_is_back(&host).await;
     holds_all(&host, &lost).await;
     host.open_spaces(0).await;
-    assert!(host.worker.flush().await);
+    host.control.flush().await.unwrap();
     assert_eq!(segments(&host.folder), before);
     let known = host.store.segments(&lost.space.id()).await.unwrap();
     assert_eq!(known.len(), before.len());

@@ -141,7 +141,7 @@ impl Running {
             constitution: space.canonical(),
             read_key,
         };
-        self.worker.carry(&space).await.unwrap();
+        self.control.carry(&space).await.unwrap();
     }
 
     /// Waits until so many spaces are open.
