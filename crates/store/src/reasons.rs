@@ -8,6 +8,7 @@
 //! these changes in the same transaction whether the space is held, so that no start, no take-over
 //! and no crash finds the two apart. What isn't held any more may be deleted some time later.
 
+use std::collections::HashMap;
 use std::net::IpAddr;
 
 use async_trait::async_trait;
@@ -20,6 +21,7 @@ use minca_record::did::Did;
 use minca_record::json::{self, MESSAGE_DEPTH};
 
 use crate::codec::{count, did, id};
+use crate::holding::terms;
 use crate::subscriptions::id as subscription_id;
 use crate::{Lease, NewSpace, Shard, StoreError, Subscriptions};
 
@@ -183,6 +185,10 @@ pub trait Reasons: Send + Sync + 'static {
     /// Whether any restored space is still hosted without a subscription that references it.
     async fn has_unexplained(&self) -> Result<bool, StoreError>;
 
+    /// How each of these spaces is held now, in their order; `None` for one that isn't. For each it
+    /// costs about what [`Store::door`](crate::Store::door) does.
+    async fn held_as(&self, spaces: &[ContentId]) -> Result<Vec<Option<HeldAs>>, StoreError>;
+
     /// Those that have a space carried, by what they ask by, and aren't full: at most a few. None where
     /// the operator has it held.
     async fn with_room(&self, space: &ContentId) -> Result<Vec<ContentId>, StoreError>;
@@ -273,6 +279,35 @@ pub(crate) fn new_space((space, constitution): (Vec<u8>, Vec<u8>)) -> Result<New
         read_key: read_key.map(did).transpose()?,
         constitution,
     })
+}
+
+/// What the row of a space says that is held.
+#[derive(sqlx::FromRow)]
+pub(crate) struct HeldRow {
+    id: Vec<u8>,
+    read_key: Option<String>,
+    is_carry_space: bool,
+    takes: i16,
+    bytes: i64,
+}
+
+/// How spaces are held, by the rows of those that are.
+pub(crate) fn held_as(
+    spaces: &[ContentId],
+    rows: Vec<HeldRow>,
+) -> Result<Vec<Option<HeldAs>>, StoreError> {
+    let held = rows.into_iter().map(|row| {
+        let held = HeldAs {
+            read_key: row.read_key.as_deref().map(did).transpose()?,
+            terms: terms(row.is_carry_space, row.takes, count(row.bytes)?),
+        };
+        Ok::<_, StoreError>((id(&row.id)?, held))
+    });
+    let held: HashMap<ContentId, HeldAs> = held.collect::<Result<_, _>>()?;
+    Ok(spaces
+        .iter()
+        .map(|space| held.get(space).copied())
+        .collect())
 }
 
 /// Of those that have a space carried and aren't full, so many are looked at.

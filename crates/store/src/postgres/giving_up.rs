@@ -9,8 +9,26 @@ use super::pool::Pool;
 use super::read::digests;
 use super::transaction::Transaction;
 use crate::codec::{id, to_integer, to_limit};
-use crate::reasons::{WhyRow, why_held};
-use crate::{Lease, Shard, StoreError, WhyHeld};
+use crate::reasons::{self, HeldRow, WhyRow, why_held};
+use crate::{HeldAs, Lease, Shard, StoreError, WhyHeld};
+
+/// Of each space that is held, as [`HeldRow`] has it.
+const HELD_AS: &str = "SELECT id, read_key, is_carry_space, takes, bytes
+    FROM spaces WHERE id = ANY ($1) AND carried";
+
+pub(super) async fn held_as(
+    pool: &Pool,
+    spaces: &[ContentId],
+) -> Result<Vec<Option<HeldAs>>, StoreError> {
+    let mut connection = pool.get().await?;
+    let rows: Vec<HeldRow> = sqlx::query_as(HELD_AS)
+        .bind(digests(spaces))
+        .fetch_all(&mut *connection)
+        .await
+        .map_err(failed)?;
+    connection.done();
+    reasons::held_as(spaces, rows)
+}
 
 pub(super) async fn has_unexplained(pool: &Pool) -> Result<bool, StoreError> {
     let mut connection = pool.get().await?;

@@ -7,8 +7,8 @@ use minca_record::content_id::ContentId;
 
 use super::{PostgresStore, giving_up, narrowing, passes, room, subscriptions, suspending};
 use crate::{
-    AskedSpace, ChangedPass, Lease, NewSpace, Reasons, RoomTaken, Shard, StoreError, Suspended,
-    WhyHeld,
+    AskedSpace, ChangedPass, HeldAs, Lease, NewSpace, Reasons, RoomTaken, Shard, StoreError,
+    Suspended, WhyHeld,
 };
 
 #[async_trait]
@@ -109,6 +109,10 @@ impl Reasons for PostgresStore {
 
     async fn has_unexplained(&self) -> Result<bool, StoreError> {
         self.within(giving_up::has_unexplained(&self.pool)).await
+    }
+
+    async fn held_as(&self, spaces: &[ContentId]) -> Result<Vec<Option<HeldAs>>, StoreError> {
+        self.within(giving_up::held_as(&self.pool, spaces)).await
     }
 
     async fn with_room(&self, space: &ContentId) -> Result<Vec<ContentId>, StoreError> {

@@ -4,12 +4,30 @@ use minca_record::content_id::ContentId;
 use sqlx::SqlitePool;
 
 use super::SHARD;
+use super::arrays::ids_json;
 use super::error::failed;
 use super::holding::settle;
 use super::lease::{begin, begin_for_space};
 use crate::codec::{id, to_integer, to_limit};
-use crate::reasons::{WhyRow, why_held};
-use crate::{Lease, Shard, StoreError, WhyHeld};
+use crate::reasons::{self, HeldRow, WhyRow, why_held};
+use crate::{HeldAs, Lease, Shard, StoreError, WhyHeld};
+
+/// Of each space that is held, as [`HeldRow`] has it.
+pub(super) const HELD_AS: &str = "SELECT s.id, s.read_key, s.is_carry_space, s.takes, s.bytes
+    FROM json_each(?1) AS asked CROSS JOIN spaces s ON s.id = unhex(asked.value)
+    WHERE s.carried = 1";
+
+pub(super) async fn held_as(
+    readers: &SqlitePool,
+    spaces: &[ContentId],
+) -> Result<Vec<Option<HeldAs>>, StoreError> {
+    let rows: Vec<HeldRow> = sqlx::query_as(HELD_AS)
+        .bind(ids_json(spaces))
+        .fetch_all(readers)
+        .await
+        .map_err(failed)?;
+    reasons::held_as(spaces, rows)
+}
 
 pub(super) async fn has_unexplained(readers: &SqlitePool) -> Result<bool, StoreError> {
     let any = sqlx::query_scalar("SELECT EXISTS (SELECT 1 FROM spaces WHERE is_unexplained = 1)");

@@ -107,6 +107,7 @@ async fn nothing_is_read_that_was_not_named() {
         subscriptions::OF_CARRY_SPACE,
         requests::FORGET,
         attaching::KEEP_UNTIL,
+        giving_up::HELD_AS,
         giving_up::WHY_HELD,
         giving_up::GIVEN_UP,
         narrowing::TO_NARROW,

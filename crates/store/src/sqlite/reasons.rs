@@ -9,8 +9,8 @@ use super::error::failed;
 use super::{SHARD, SqliteStore, giving_up, narrowing, passes, room, subscriptions, suspending};
 use crate::subscriptions::Columns;
 use crate::{
-    AskedSpace, ChangedPass, Lease, NewSpace, Reasons, RoomTaken, Shard, StoreError, Suspended,
-    WhyHeld,
+    AskedSpace, ChangedPass, HeldAs, Lease, NewSpace, Reasons, RoomTaken, Shard, StoreError,
+    Suspended, WhyHeld,
 };
 
 #[async_trait]
@@ -98,6 +98,10 @@ impl Reasons for SqliteStore {
 
     async fn has_unexplained(&self) -> Result<bool, StoreError> {
         giving_up::has_unexplained(&self.readers).await
+    }
+
+    async fn held_as(&self, spaces: &[ContentId]) -> Result<Vec<Option<HeldAs>>, StoreError> {
+        giving_up::held_as(&self.readers, spaces).await
     }
 
     async fn with_room(&self, space: &ContentId) -> Result<Vec<ContentId>, StoreError> {
