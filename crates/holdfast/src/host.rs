@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::hosting::{Hosting, ServiceParts, SpacesChanged, SubscriptionService};
+use api::hosting::{LeaderJobs, SubscriptionService};
 use bucket::{Bucket, BucketError, ProbeError};
 use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity};
 use hosting::policy::Policy;
-use jobs::{Queue, Runner};
+use jobs::Runner;
 use minca_record::did::Did;
 use prometheus::Registry;
-use store::{Shard, StoreError};
+use store::StoreError;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -109,7 +109,7 @@ pub struct Host {
     address_file: PathBuf,
     front: FrontHandle,
     worker: Arc<Worker>,
-    upkeep: Option<Arc<SubscriptionService>>,
+    leader_jobs: Option<LeaderJobs>,
     jobs: Runner,
     database: Database,
     bucket: Bucket,
@@ -205,7 +205,6 @@ impl Host {
         let jobs = Runner::new(job_metrics.clone());
         addresses.spawn_reload(&jobs, &*store);
         let control = store::Control::new(Arc::clone(&store));
-        let due = Queue::default();
         let stores = Stores {
             spaces: store,
             hosting: policy.clone().map(|policy| worker::Hosting {
@@ -226,27 +225,21 @@ impl Host {
         .await?;
         let worker = Arc::new(worker);
         let hosting = match policy {
-            Some(policy) => {
-                let upkeep = ServiceParts {
-                    store: Arc::clone(database.hosting()),
-                    bucket: documents,
-                    secret: host_key::bucket_secret_in(&config.host_key_file())?,
-                    policy,
-                    clock: seconds_since_1970,
-                    due,
-                    metrics: job_metrics,
-                    retention: worker.retention_clock(),
-                    has_others: database.is_shared(),
-                    is_in_charge: in_charge(&worker),
-                    spaces_changed: has_look(control.clone()),
-                };
-                Some(Hosting::start(upkeep, key.clone()))
-            }
+            Some(policy) => Some(Arc::new(SubscriptionService::new(
+                Arc::clone(database.store()),
+                Arc::clone(database.hosting()),
+                documents,
+                host_key::bucket_secret_in(&config.host_key_file())?,
+                policy,
+                seconds_since_1970,
+            ))),
             None => None,
         };
-        let upkeep = hosting.as_ref().map(|hosting| Arc::clone(&hosting.service));
-        let extra_routes = hosting.map(|hosting| {
-            let routes = api::hosting::routes(hosting, &config.hosting.api());
+        let leader_jobs = hosting
+            .clone()
+            .map(|service| LeaderJobs::start(service, worker.leadership(), job_metrics));
+        let extra_routes = hosting.clone().map(|hosting| {
+            let routes = api::hosting::routes(hosting, key.clone(), &config.hosting.api());
             match config.hosting.is_free_for_all() {
                 true => api::hosting::local_only(routes),
                 false => routes,
@@ -270,7 +263,7 @@ impl Host {
             hosting: Arc::clone(database.hosting()),
             audit: Arc::clone(database.audit()),
             addresses: Arc::clone(&addresses),
-            service: upkeep.clone(),
+            service: hosting,
             clock: seconds_since_1970,
             store: Arc::clone(database.store()),
         };
@@ -286,7 +279,7 @@ impl Host {
             address_file,
             front,
             worker,
-            upkeep,
+            leader_jobs,
             jobs,
             database,
             bucket,
@@ -354,8 +347,8 @@ impl Host {
             );
         }
         self.jobs.stop().await;
-        if let Some(upkeep) = self.upkeep {
-            upkeep.stop().await;
+        if let Some(leader_jobs) = self.leader_jobs {
+            leader_jobs.stop().await;
         }
         let flushed = self.worker.stop().await;
         self.database.close().await;
@@ -424,19 +417,6 @@ async fn charges_since(database: &Database, is_free: bool) -> Result<u64, StoreE
     // A clock that was set back must not shorten the grace period.
     let clock = store::check_clock(&**database.store(), seconds_since_1970()).await?;
     database.hosting().note_terms(is_free, clock.latest()).await
-}
-
-/// One process of a host writes what belongs to no shard: the one that holds the first.
-fn in_charge(worker: &Arc<Worker>) -> Box<dyn Fn() -> bool + Send + Sync> {
-    let worker = Arc::clone(worker);
-    Box::new(move || worker.holds(Shard(0)))
-}
-
-fn has_look(control: store::Control) -> SpacesChanged {
-    Box::new(move || {
-        let control = control.clone();
-        Box::pin(async move { control.notify().await })
-    })
 }
 
 pub(crate) async fn listen(address: SocketAddr) -> Result<TcpListener, HostError> {

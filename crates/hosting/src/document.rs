@@ -47,6 +47,11 @@ impl BucketSecret {
         BucketSecret(Zeroizing::new(hkdf(host_seed, BUCKET_SECRET)))
     }
 
+    /// A pseudonym for `name` that cannot be computed or reversed without the host key.
+    pub fn keyed_hash(&self, name: &str) -> [u8; 32] {
+        hkdf(&*self.0, &format!("holdfast/keyed-hash/{name}"))
+    }
+
     fn seal(&self, name: &str, text: &str, nonce: [u8; 12]) -> Result<String, SealError> {
         let bound = Object::from([("key", name)]);
         let sealed = envelope::seal(&self.0, SEALED_SUBSCRIPTION, &bound, text.as_bytes(), nonce)?;

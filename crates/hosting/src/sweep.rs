@@ -10,30 +10,6 @@ pub const NEVER_PAID_SECONDS: u64 = 14 * 24 * 60 * 60;
 /// How far the clocks of a host and its database may differ for a sweep, in seconds.
 pub const MAX_CLOCK_DIFFERENCE_SECONDS: u64 = 60;
 
-/// How long nothing is ended or deleted for passes that are yet to be read, in seconds. They are read
-/// in the order they were written, so that those still to be read after that came since: else whoever writes
-/// passes without end would have nothing ever end.
-const PASSES_READ_SECONDS: u64 = 60 * 60;
-
-/// Whether enough is known of who asks for what to end or delete anything.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Reading {
-    /// Since when there were passes to be read whenever somebody looked.
-    unread_since: Option<u64>,
-}
-
-impl Reading {
-    /// Looks at `now`, in seconds: whether all spaces are read back from the bucket, and all passes read.
-    pub fn is_done(&mut self, is_restored: bool, are_passes_read: bool, now: u64) -> bool {
-        if !is_restored || are_passes_read {
-            self.unread_since = None;
-            return is_restored;
-        }
-        let since = *self.unread_since.get_or_insert(now);
-        now.saturating_sub(since) >= PASSES_READ_SECONDS
-    }
-}
-
 /// What a sweep does with one subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sweep {

@@ -109,6 +109,8 @@ impl<K: Key> Supervisor<K> {
         }
         running.shutdown().await;
         self.queue.close();
+        // A former leader must not keep reporting its last failures.
+        self.metrics.set_failing(self.job.name, 0);
     }
 
     fn finish(&mut self, key: K, result: Result<Next, Error>) {

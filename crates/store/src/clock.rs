@@ -229,13 +229,32 @@ pub async fn check_clock(store: &dyn ClockStore, host_now: u64) -> Result<ClockS
     Ok(ClockStatus::new(state, host_now, database_now, 0))
 }
 
+/// One process's count of the shared uptime, in seconds.
+#[derive(Clone, Copy)]
+struct UptimeCount {
+    uptime: i64,
+    /// The process's running time at this count.
+    running: i64,
+}
+
+impl UptimeCount {
+    fn next(previous: Option<UptimeCount>, shared: i64, running: i64) -> UptimeCount {
+        let uptime = previous.map_or(shared, |previous| {
+            let elapsed = (running - previous.running).clamp(0, TOLERANCE);
+            // A lead of one second is rounding, because processes tick out of phase. Adopting it
+            // would count that second once per process.
+            (previous.uptime.min(shared) + elapsed).max(shared - 1)
+        });
+        UptimeCount { uptime, running }
+    }
+}
+
 /// One process's handle on the retention clock.
 pub struct RetentionClock {
     store: Arc<dyn ClockStore>,
     system_clock: fn() -> u64,
     started: Instant,
-    /// The previous reading, and the seconds since `started` at that point.
-    previous: Mutex<Option<(ClockStatus, i64)>>,
+    previous: Mutex<Option<(ClockStatus, UptimeCount)>>,
     high_water: AtomicU64,
 }
 
@@ -266,13 +285,11 @@ impl RetentionClock {
     /// The store's.
     pub async fn read(&self) -> Result<ClockStatus, StoreError> {
         let mut previous = self.previous.lock().await;
-        let (status, running) = loop {
+        let (status, count) = loop {
             let (state, database_now) = self.store.read_clock().await?;
             let running = to_integer(self.started.elapsed().as_secs());
-            let uptime = previous.map_or(0, |(status, at)| {
-                status.state.uptime.min(state.uptime) + (running - at).clamp(0, TOLERANCE)
-            });
-            let status = ClockStatus::new(state, (self.system_clock)(), database_now, uptime);
+            let count = UptimeCount::next(previous.map(|(_, count)| count), state.uptime, running);
+            let status = ClockStatus::new(state, (self.system_clock)(), database_now, count.uptime);
             let next = status.state;
             // Also once per period, for an excursion that no reading saw.
             let needs_clamp =
@@ -283,7 +300,7 @@ impl RetentionClock {
                     .await?;
             }
             if (next == state && state.version > 0) || self.store.swap_clock(&next).await? {
-                break (status, running);
+                break (status, count);
             }
         };
         let kind = |status: ClockStatus| status.problem().as_ref().map(std::mem::discriminant);
@@ -293,7 +310,7 @@ impl RetentionClock {
                 None => tracing::info!("the clock is confirmed; deletions are no longer held"),
             }
         }
-        *previous = Some((status, running));
+        *previous = Some((status, count));
         let high_water = status.state.high_water.try_into().unwrap_or(0);
         self.high_water.store(high_water, Ordering::Relaxed);
         Ok(status)
@@ -344,6 +361,19 @@ mod tests {
     fn a_host_that_is_off_every_night_has_a_bounded_lag() {
         let state = (0..365).fold(initial(), |it, _| run(it, DAY / 2, DAY / 2));
         assert!(state.observed - state.trusted <= 2 * PERIOD);
+    }
+
+    #[test]
+    fn processes_that_tick_out_of_phase_do_not_speed_up_the_clock() {
+        let (mut state, mut counts) = (initial(), [None; 4]);
+        for quarter_seconds in 0..=400 {
+            for (phase, count) in (0..).zip(&mut counts) {
+                let next = UptimeCount::next(*count, state.uptime, (quarter_seconds + phase) / 4);
+                state = state.advance(START + DAY, next.uptime);
+                *count = Some(next);
+            }
+        }
+        assert_eq!(state.trusted, START + 100);
     }
 
     #[test]

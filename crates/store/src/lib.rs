@@ -25,8 +25,10 @@ mod files;
 mod folder;
 mod holding;
 mod lease;
+mod maintenance;
 pub mod postgres;
 mod proving;
+mod rate_limits;
 mod reader;
 mod reasons;
 mod recovery;
@@ -64,8 +66,10 @@ pub use control::{
 pub use files::{DroppedFile, FileUpload, KeptFile};
 pub use folder::{make_folder, sync_folder};
 pub use lease::{Holder, LeaderLease, Lease, Shard, TakeLease};
+pub use maintenance::{MaintenanceStore, are_references_known};
 pub use postgres::{PostgresReader, PostgresStore};
 pub use proving::Tally;
+pub use rate_limits::{RateLimit, RateLimitStore};
 pub use reader::{HeldSpace, SpaceReader};
 pub use reasons::{
     AskedSpace, ChangedPass, HeldAs, HostingStore, Reasons, RoomTaken, Suspended, WhyHeld,

@@ -23,7 +23,7 @@ use minca_record::json::{self, MESSAGE_DEPTH};
 use crate::codec::{count, did, id};
 use crate::holding::terms;
 use crate::subscriptions::id as subscription_id;
-use crate::{Lease, NewSpace, Shard, StoreError, Subscriptions};
+use crate::{Lease, MaintenanceStore, NewSpace, RateLimitStore, Shard, StoreError, Subscriptions};
 
 /// A record of a carry space that may be a pass, and was written since it was last read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -253,9 +253,9 @@ pub trait Reasons: Send + Sync + 'static {
 }
 
 /// All that hosting keeps.
-pub trait HostingStore: Subscriptions + Reasons {}
+pub trait HostingStore: Subscriptions + Reasons + MaintenanceStore + RateLimitStore {}
 
-impl<T: Subscriptions + Reasons> HostingStore for T {}
+impl<T: Subscriptions + Reasons + MaintenanceStore + RateLimitStore> HostingStore for T {}
 
 /// Decodes a row of `changed_passes`.
 pub(crate) fn changed_pass(

@@ -186,11 +186,6 @@ impl Worker {
         Ok(())
     }
 
-    /// The clock that deletion deadlines are compared with.
-    pub fn retention_clock(&self) -> Arc<RetentionClock> {
-        Arc::clone(&self.shared.retention)
-    }
-
     /// Whether it holds this shard.
     pub fn holds(&self, shard: Shard) -> bool {
         self.shared.held.borrow().lease_of(shard).is_some()

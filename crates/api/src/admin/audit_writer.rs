@@ -69,7 +69,7 @@ async fn audited<T: Send + 'static>(
         let done = work.await;
         let end = CallEnd {
             at: clock(),
-            error: done.as_ref().err().map(|error| error.why.clone()),
+            error: done.as_ref().err().map(|error| error.message.clone()),
         };
         if let Err(error) = trail.end_call(number, &end).await {
             tracing::warn!(%error, "could not record the outcome of an admin request");
@@ -77,8 +77,8 @@ async fn audited<T: Send + 'static>(
         done
     });
     task.await.unwrap_or_else(|_| {
-        let why = "internal error; see the host's standard error";
-        Err(AdminError::new(StatusCode::INTERNAL_SERVER_ERROR, why))
+        let message = "internal error; see the host's standard error";
+        Err(AdminError::new(StatusCode::INTERNAL_SERVER_ERROR, message))
     })
 }
 

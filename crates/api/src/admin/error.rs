@@ -1,48 +1,48 @@
-//! How a call of the operator's is answered that isn't done: with why, as text.
+//! Error responses of the admin API, in plain text.
 
 use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use store::{ControlError, StoreError};
-use utoipa::openapi::response::{Response as Described, ResponseBuilder};
+use utoipa::openapi::response::{Response as ResponseSpec, ResponseBuilder};
 use utoipa::openapi::{ContentBuilder, RefOr};
 use utoipa::{IntoResponses, PartialSchema};
 
-/// Why a call isn't done. What is said may name whom it is about: the operator alone reads it.
+/// A failed request. The message may identify a tenant, because only the operator reads it.
 #[derive(Clone, Debug)]
 pub(super) struct AdminError {
     pub(super) status: StatusCode,
-    pub(super) why: String,
+    pub(super) message: String,
 }
 
 impl AdminError {
-    pub(super) fn new(status: StatusCode, why: impl ToString) -> AdminError {
+    pub(super) fn new(status: StatusCode, message: impl ToString) -> AdminError {
         AdminError {
             status,
-            why: why.to_string(),
+            message: message.to_string(),
         }
     }
 
-    /// What is asked is none.
-    pub(super) fn invalid(why: impl ToString) -> AdminError {
-        AdminError::new(StatusCode::UNPROCESSABLE_ENTITY, why)
+    /// 422: an argument is invalid.
+    pub(super) fn invalid(message: impl ToString) -> AdminError {
+        AdminError::new(StatusCode::UNPROCESSABLE_ENTITY, message)
     }
 
-    /// What is asked about isn't here.
-    pub(super) fn not_found(why: &str) -> AdminError {
-        AdminError::new(StatusCode::NOT_FOUND, why)
+    /// 404: the resource does not exist.
+    pub(super) fn not_found(message: &str) -> AdminError {
+        AdminError::new(StatusCode::NOT_FOUND, message)
     }
 
-    /// The host can't do it now.
-    pub(super) fn unavailable(why: impl ToString) -> AdminError {
-        AdminError::new(StatusCode::SERVICE_UNAVAILABLE, why)
+    /// 503: a retry may succeed.
+    pub(super) fn unavailable(message: impl ToString) -> AdminError {
+        AdminError::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
 }
 
 impl From<StoreError> for AdminError {
     fn from(error: StoreError) -> AdminError {
-        tracing::error!(%error, "the operator's call failed");
+        tracing::error!(%error, "an admin request failed");
         AdminError::unavailable(error)
     }
 }
@@ -58,29 +58,29 @@ impl From<ControlError> for AdminError {
 
 impl IntoResponse for AdminError {
     fn into_response(self) -> Response {
-        (self.status, format!("{}\n", self.why)).into_response()
+        (self.status, format!("{}\n", self.message)).into_response()
     }
 }
 
-/// The same for all calls: what is asked wrongly is refused before a call's own code is reached.
+/// The same for all routes, because extractors can reject a request before its handler runs.
 impl IntoResponses for AdminError {
-    fn responses() -> BTreeMap<String, RefOr<Described>> {
+    fn responses() -> BTreeMap<String, RefOr<ResponseSpec>> {
         let text = ContentBuilder::new().schema(Some(String::schema()));
         let text = text.build();
-        let described = |(status, why): (&str, &str)| {
-            let response = ResponseBuilder::new().description(why);
+        let describe = |(status, message): (&str, &str)| {
+            let response = ResponseBuilder::new().description(message);
             let response = response.content("text/plain; charset=utf-8", text.clone());
             (status.to_owned(), response.build().into())
         };
         [
-            ("401", "The token isn't shown. Says so."),
+            ("401", "The admin token is missing or wrong."),
             (
                 "4XX",
-                "What is asked isn't here, or isn't understood. Says why.",
+                "The request is invalid, or the resource does not exist.",
             ),
-            ("5XX", "The host can't do it, or not now. Says why."),
+            ("5XX", "The request failed; the body gives the cause."),
         ]
-        .map(described)
+        .map(describe)
         .into()
     }
 }

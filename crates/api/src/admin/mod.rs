@@ -1,8 +1,7 @@
-//! What the operator asks of a running host, over HTTP on a port of its own.
+//! The admin API, served on its own port by every process.
 //!
-//! Every call needs the token that the host keeps in its data folder, so that no
-//! web page and no other user of the machine can make one. Each that changes something is noted
-//! in the [audit trail](store::AuditTrail).
+//! Every request needs the admin token, which keeps out web pages and other local users. Requests that
+//! change state are recorded in the [audit log](store::AuditTrail).
 
 mod addresses;
 mod audit;
@@ -43,23 +42,23 @@ pub use subscriptions::{PaidUntilRequest, QuotaRequest};
 pub use suspended::{SuspendedKind, SuspendedView};
 pub use token::{ADDRESS_FILE, AdminToken, TOKEN_FILE};
 
-/// Entries in one answer.
+/// The maximum number of entries in a response.
 const PAGE: usize = 500;
 
-/// A space and a read key make no longer request.
+/// Enough for the largest request: a constitution and a read key.
 const MAX_BODY_BYTES: usize = 2 << 20;
 
-/// What the operator's calls are answered from.
+/// The state behind the admin routes.
 pub struct Admin {
     /// Passes changes to the workers.
     pub control: store::Control,
-    /// The subscriptions, and what is held for them.
+    /// Subscriptions and their references to spaces.
     pub hosting: Arc<dyn HostingStore>,
-    /// Where calls are noted.
+    /// The audit log.
     pub audit: Arc<dyn AuditTrail>,
-    /// The addresses that the front-end lets in nowhere.
+    /// The suspended client addresses.
     pub addresses: Arc<AddressList>,
-    /// What follows subscriptions up; `None` where there are none.
+    /// `None` if hosting is disabled.
     pub service: Option<Arc<SubscriptionService>>,
     /// The time now, in seconds since 1970.
     pub clock: fn() -> u64,
@@ -69,15 +68,15 @@ pub struct Admin {
 
 impl Admin {
     fn service(&self) -> Result<&Arc<SubscriptionService>, AdminError> {
-        let none =
+        let disabled =
             || AdminError::not_found("this host has no subscriptions: `hosting.enabled` is off");
-        self.service.as_ref().ok_or_else(none)
+        self.service.as_ref().ok_or_else(disabled)
     }
 }
 
 /// The routes below `/admin`.
 pub fn routes(admin: Admin, token: AdminToken) -> Router {
-    let (router, document) = described();
+    let (router, document) = documented();
     router
         .layer(Extension(Arc::new(document)))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
@@ -85,8 +84,8 @@ pub fn routes(admin: Admin, token: AdminToken) -> Router {
         .with_state(Arc::new(admin))
 }
 
-/// The calls, and the document that describes them.
-fn described() -> (Router<Arc<Admin>>, OpenApi) {
+/// The router and its OpenAPI document.
+fn documented() -> (Router<Arc<Admin>>, OpenApi) {
     OpenApiRouter::with_openapi(openapi::head())
         .routes(routes!(carried::carried, carried::carry))
         .routes(routes!(carried::stop_carrying))
@@ -119,13 +118,13 @@ mod tests {
 
     #[test]
     fn the_document_has_every_path_of_the_router() {
-        let (router, document) = described();
-        // The only way by which axum tells its paths, with its own among them.
-        let told = format!("{router:?}");
-        let routed = told.split('"').filter(|part| part.starts_with("/admin"));
+        let (router, document) = documented();
+        // axum exposes its paths only through `Debug`.
+        let debug = format!("{router:?}");
+        let routed = debug.split('"').filter(|part| part.starts_with("/admin"));
         let routed: BTreeSet<&str> = routed.collect();
-        let described = document.paths.paths.keys().map(String::as_str);
-        assert_eq!(routed, described.collect());
+        let documented = document.paths.paths.keys().map(String::as_str);
+        assert_eq!(routed, documented.collect());
         assert!(routed.len() > 10);
     }
 }

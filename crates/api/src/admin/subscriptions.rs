@@ -168,9 +168,15 @@ impl Admin {
         let detail = quota.map_or("default".to_owned(), |bytes| bytes.to_string());
         let event = AuditEvent::new("quota").detail(detail);
         let change = move |it: &mut Subscription| it.quota = quota;
-        let changed = self.change(id, event, IfMissing::Reject, change).await?;
+        let changed = Arc::clone(&self)
+            .change(id, event, IfMissing::Reject, change)
+            .await?;
+        let id = parse_id(id)?;
         // Applies the new quota without waiting for the leader's next scan.
-        service.measure().await?;
+        if let Some(carry_space) = self.find(&id).await?.asks_by() {
+            service.apply_quota(&carry_space).await?;
+        }
+        service.wait_applied(&id).await?;
         Ok(changed)
     }
 
@@ -199,7 +205,7 @@ impl Admin {
                 let next = SubscriptionChange::new(&subscription, replaces);
                 if admin.hosting.write_subscription(&next).await? != Written::Changed {
                     // The change is committed; the leader retries a backup that is late.
-                    service.settle(&id, subscription.revision).await;
+                    let _ = service.wait_for_backup(&id, subscription.revision).await;
                     return Ok(SubscriptionView::of(&subscription, service.policy(), now));
                 }
             }

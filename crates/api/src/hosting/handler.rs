@@ -1,7 +1,6 @@
-//! Answering a call: who may ask how often, whether it is signed, and how a subscription stands.
+//! Request handling: rate limiting, authentication, dispatch and the signed status.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 
 use axum::body::{self, Body, Bytes};
 use axum::extract::Request;
@@ -14,77 +13,56 @@ use hosting::request::{self, NotSigned};
 use hosting::room::{Fullness, Room};
 use hosting::status::{QuotaNotice, Status};
 use hosting::subscription::{State, Subscription, SubscriptionId};
-use minca_record::did::Did;
-use store::{StoreError, room_of};
+use minca_record::signing::SigningKey;
+use store::room_of;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 
-use super::Hosting;
 use super::Settings;
-use super::limits::Limit;
+use super::SubscriptionService;
+use super::limits::Limits;
 use super::response::{ApiError, public_json};
-use super::space::is_about_a_space;
+use super::space::is_space_request;
 
-/// The longest body of a call (08 §17.2).
+/// The request body limit (08 §17.2).
 const MAX_BODY_BYTES: usize = 64 << 10;
 
-/// Signatures checked and made at once, off the threads that serve sockets. The rest waits.
-const SIGNATURES_AT_ONCE: usize = 2;
+/// Bounds the blocking threads used for signing and verification.
+const MAX_CONCURRENT_SIGNATURES: usize = 2;
 
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(60 * 60);
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// What answers them.
+/// The state behind the hosting routes.
 pub(super) struct Handler {
-    pub(super) hosting: Hosting,
-    /// As it is served.
+    pub(super) service: Arc<SubscriptionService>,
+    pub(super) limits: Limits,
+    key: SigningKey,
+    /// The host description, as JSON.
     description: String,
     signatures: Semaphore,
-    limits: Mutex<Limits>,
-}
-
-/// How often anybody may ask.
-pub(super) struct Limits {
-    /// All calls, by address.
-    asked: Limit<AddressKey>,
-    /// Attaches and detaches, by subscription.
-    pub(super) carried: Limit<Did>,
-    /// Subscriptions made, by address.
-    pub(super) made: Limit<AddressKey>,
-    /// Failed calls and unsigned writes, by address,
-    failed: Limit<AddressKey>,
-    /// and calls with a missing or invalid signature.
-    badly_signed: Limit<AddressKey>,
 }
 
 impl Handler {
-    pub(super) fn new(hosting: Hosting, config: &Settings) -> Handler {
-        let now = Instant::now();
-        let limits = Limits {
-            asked: Limit::new(config.requests_per_minute, MINUTE, now),
-            carried: Limit::new(config.carry_calls_per_hour, HOUR, now),
-            made: Limit::new(config.new_subscriptions_per_day, DAY, now),
-            failed: Limit::new(config.failures_per_minute, MINUTE, now),
-            badly_signed: Limit::new(config.bad_signatures_per_minute, MINUTE, now),
-        };
-        let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    pub(super) fn new(
+        service: Arc<SubscriptionService>,
+        key: SigningKey,
+        settings: &Settings,
+    ) -> Handler {
+        let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let description = Description {
-            did: hosting.key.did(),
-            name: config.name.clone(),
-            is_free: hosting.policy.is_free,
-            price: some(&config.price),
-            terms: some(&config.terms),
+            did: key.did(),
+            name: settings.name.clone(),
+            is_free: service.policy.is_free,
+            price: non_empty(&settings.price),
+            terms: non_empty(&settings.terms),
         };
         Handler {
             description: description.to_json(),
-            hosting,
-            signatures: Semaphore::new(SIGNATURES_AT_ONCE),
-            limits: Mutex::new(limits),
+            limits: Limits::new(Arc::clone(&service), settings),
+            service,
+            key,
+            signatures: Semaphore::new(MAX_CONCURRENT_SIGNATURES),
         }
     }
 
-    /// How the host describes itself.
+    /// Serves the host description.
     pub(super) fn describe(&self, method: &Method) -> Response {
         if !matches!(*method, Method::GET | Method::HEAD) {
             return ApiError::from(NoCall::Method).into_response();
@@ -92,38 +70,37 @@ impl Handler {
         public_json(self.description.clone())
     }
 
-    /// Answers a call with a signed status.
+    /// Handles a request and returns a signed status.
     ///
     /// An address that fails too often gets 429, except for valid status reads: every device polls, and
     /// many share an address.
-    pub(super) async fn answer(
+    pub(super) async fn handle(
         self: &Arc<Self>,
         from: AddressKey,
         request: Request,
     ) -> Result<String, ApiError> {
-        let asked = self.limits().asked.take(from, Instant::now());
-        asked.map_err(ApiError::too_many)?;
+        self.limits.charge_request(from)?;
         let is_read = request.method() == Method::GET;
-        let allowed = self.limits().may_ask(&from);
+        let allowed = self.limits.check_failures(&from);
         let blocked = match allowed {
-            Err(refusal) if !is_read => return Err(refusal),
+            Err(error) if !is_read => return Err(error),
             allowed => allowed.err(),
         };
-        let is_unsigned = is_about_a_space(&request);
-        let answer = match is_unsigned {
-            true => self.answer_about_space(from, request).await,
-            false => self.signed_answer(from, request).await,
+        let is_unsigned = is_space_request(&request);
+        let result = match is_unsigned {
+            true => self.handle_space(from, request).await,
+            false => self.handle_account(from, request).await,
         };
         // Signature failures have their own limit.
         let is_failure =
             |it: &ApiError| it.status.is_client_error() && it.status != StatusCode::UNAUTHORIZED;
-        if (is_unsigned && !is_read) || answer.as_ref().is_err_and(is_failure) {
-            self.limits().failed.count(from, Instant::now());
+        if (is_unsigned && !is_read) || result.as_ref().is_err_and(is_failure) {
+            self.limits.record_failure(from);
         }
-        answer.map_err(|refusal| blocked.unwrap_or(refusal))
+        result.map_err(|error| blocked.unwrap_or(error))
     }
 
-    async fn signed_answer(
+    async fn handle_account(
         self: &Arc<Self>,
         from: AddressKey,
         request: Request,
@@ -131,16 +108,16 @@ impl Handler {
         let (parts, body) = request.into_parts();
         let (subscription, call) = Call::read(parts.method.as_str(), parts.uri.path())?;
         if matches!(call, Call::Pay | Call::Remind) {
-            return Err(no_money());
+            return Err(payments_unsupported());
         }
         let body = read_body(body, MAX_BODY_BYTES).await?;
         let authorization = parts.headers.get(header::AUTHORIZATION);
         let authorization = authorization.and_then(|value| value.to_str().ok());
         let authorization = authorization.map(str::to_owned);
         let target = parts.uri.path_and_query().map(ToString::to_string);
-        let now = (self.hosting.clock)();
+        let now = (self.service.clock)();
         let signed = body.clone();
-        let checked = self.off_the_sockets(move |_| {
+        let checked = self.run_blocking(move |_| {
             let request = request::Request {
                 method: parts.method.as_str(),
                 target: target.as_deref().unwrap_or_default(),
@@ -148,38 +125,35 @@ impl Handler {
             };
             request.check(authorization.as_deref(), &subscription, now)
         });
-        let signed = checked.await?.map_err(|why| self.not_signed(from, why))?;
+        let signed = checked
+            .await?
+            .map_err(|cause| self.unauthorized(from, cause))?;
         let id = SubscriptionId::Account(subscription);
         match call {
             Call::Attach => self.attach(&signed, &body, from).await?,
             Call::Detach => self.detach(&signed).await?,
             Call::Status | Call::Pay | Call::Remind => return self.status(id).await,
         }
-        self.settle(&id).await?;
+        self.propagate(&id).await?;
         self.status(id).await
     }
 
-    /// How a subscription stands, signed.
+    /// The subscription's signed status.
     pub(super) async fn status(self: &Arc<Self>, id: SubscriptionId) -> Result<String, ApiError> {
-        let found = self.hosting.store.subscription(&id).await?;
-        let room = match &found {
-            Some(subscription) => self.room(subscription).await?,
+        let found = self.service.store.subscription(&id).await?;
+        let usage = match &found {
+            Some(subscription) => self.usage(subscription).await?,
             None => None,
         };
-        let Hosting {
-            store,
-            policy,
-            key,
-            service,
-            clock,
-        } = &self.hosting;
+        let service = &*self.service;
+        let (store, policy) = (&service.store, &service.policy);
         let mut status = Status::of(
             id,
             found.as_ref(),
-            room.as_ref(),
+            usage.as_ref(),
             policy,
-            key.did(),
-            clock(),
+            self.key.did(),
+            (service.clock)(),
         );
         if let Some(carry) = found.as_ref().and_then(|it| it.carry.as_ref()) {
             let is_full = status.fullness() > Fullness::HasRoom;
@@ -198,93 +172,69 @@ impl Handler {
             SubscriptionId::Account(_)
                 if is_dropped && !service.is_current(&id, revision).await? =>
             {
-                let why =
+                let cause =
                     "the host cannot confirm this subscription against its backup: try again later";
-                return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why));
+                return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, cause));
             }
             SubscriptionId::Space(space) if status.is_carrying => {
-                let held = store.held_as(&[space]).await?.pop().flatten();
-                status.read_key = held.and_then(|held| held.read_key);
+                let hosted = store.held_as(&[space]).await?.pop().flatten();
+                status.read_key = hosted.and_then(|hosted| hosted.read_key);
             }
             _ => {}
         }
-        self.off_the_sockets(move |hosting| status.sign(&hosting.key).to_json())
+        self.run_blocking(move |handler| status.sign(&handler.key).to_json())
             .await
     }
 
-    /// What the spaces of an account's subscription take; `None` where it has no carry space.
-    async fn room(&self, subscription: &Subscription) -> Result<Option<Room>, ApiError> {
+    /// An account's storage usage; `None` if it has no carry space.
+    async fn usage(&self, subscription: &Subscription) -> Result<Option<Room>, ApiError> {
         let Some(carry) = &subscription.carry else {
             return Ok(None);
         };
-        let (store, policy) = (&*self.hosting.store, &self.hosting.policy);
-        let (_, room) = room_of(store, policy, &carry.space).await?;
-        Ok(Some(room))
+        let (store, policy) = (&*self.service.store, &self.service.policy);
+        let (_, usage) = room_of(store, policy, &carry.space).await?;
+        Ok(Some(usage))
     }
 
-    pub(super) fn limits(&self) -> MutexGuard<'_, Limits> {
-        self.limits.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn not_signed(&self, from: AddressKey, why: NotSigned) -> ApiError {
+    fn unauthorized(&self, from: AddressKey, cause: NotSigned) -> ApiError {
         // A wrong clock is an honest mistake, and is detected before any verification.
-        if why != NotSigned::Stale {
-            self.limits().badly_signed.count(from, Instant::now());
+        if cause != NotSigned::Stale {
+            self.limits.record_bad_signature(from);
         }
-        ApiError::new(StatusCode::UNAUTHORIZED, why)
+        ApiError::new(StatusCode::UNAUTHORIZED, cause)
     }
 
-    /// Does what takes a processor for a while, a few at once.
-    pub(super) async fn off_the_sockets<T: Send + 'static>(
+    /// Runs CPU-bound work on a blocking thread, with bounded concurrency.
+    pub(super) async fn run_blocking<T: Send + 'static>(
         self: &Arc<Self>,
-        work: impl FnOnce(&Hosting) -> T + Send + 'static,
+        work: impl FnOnce(&Handler) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
-        let _turn = self.signatures.acquire().await;
-        let calls = Arc::clone(self);
-        let done = tokio::task::spawn_blocking(move || work(&calls.hosting)).await;
+        let _permit = self.signatures.acquire().await;
+        let handler = Arc::clone(self);
+        let done = tokio::task::spawn_blocking(move || work(&handler)).await;
         done.map_err(|_| ApiError::unavailable())
     }
 }
 
-impl Limits {
-    /// Whether an address that failed too often has to wait.
-    fn may_ask(&self, from: &AddressKey) -> Result<(), ApiError> {
-        let now = Instant::now();
-        let wait = self.failed.wait(from, now);
-        match wait.or_else(|| self.badly_signed.wait(from, now)) {
-            Some(wait) => Err(ApiError::too_many(wait)),
-            None => Ok(()),
-        }
-    }
-}
-
 impl From<NoCall> for ApiError {
-    fn from(why: NoCall) -> ApiError {
-        let status = StatusCode::from_u16(why.http_status());
-        ApiError::new(status.unwrap_or(StatusCode::NOT_FOUND), why)
+    fn from(cause: NoCall) -> ApiError {
+        let status = StatusCode::from_u16(cause.http_status());
+        ApiError::new(status.unwrap_or(StatusCode::NOT_FOUND), cause)
     }
 }
 
-impl From<StoreError> for ApiError {
-    fn from(error: StoreError) -> ApiError {
-        // The worker says once that the database fails, and why.
-        tracing::debug!(%error, "a call about a subscription could not be answered");
-        ApiError::unavailable()
-    }
-}
-
-/// Money is yet to come (08 §18 to §20).
-pub(super) fn no_money() -> ApiError {
+/// The response of the payment and reminder endpoints (08 §18 to §20).
+pub(super) fn payments_unsupported() -> ApiError {
     ApiError::new(
         StatusCode::NOT_FOUND,
-        "this host takes no payments and reminds nobody",
+        "this host does not support payments or reminders",
     )
 }
 
-/// The whole of a body: what is signed is all of it.
-pub(super) async fn read_body(whole: Body, most: usize) -> Result<Bytes, ApiError> {
-    body::to_bytes(whole, most).await.map_err(|_| {
-        let why = format!("expected a body of at most {most} bytes");
-        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, why)
+/// Buffers a body of at most `max_bytes`.
+pub(super) async fn read_body(stream: Body, max_bytes: usize) -> Result<Bytes, ApiError> {
+    body::to_bytes(stream, max_bytes).await.map_err(|_| {
+        let cause = format!("expected a body of at most {max_bytes} bytes");
+        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, cause)
     })
 }

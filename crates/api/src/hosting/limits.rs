@@ -1,23 +1,116 @@
-//! Rate limits of the hosting API (08 §17.2), on the monotonic clock.
+//! Rate limits of the hosting API (08 §17.2).
+//!
+//! Per-minute limits protect one process and live in its memory. Hourly and daily limits are shared
+//! through the database. Keys cost nothing to generate, so a shared limit is charged only for a
+//! subscription that exists or is about to be created.
 
 use std::hash::Hash;
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::{Millis, RateLimiter};
+use front::AddressKey;
+use hosting::subscription::SubscriptionId;
+use parking_lot::Mutex;
+use store::RateLimit;
 use tokio::time::Instant;
+
+use super::response::ApiError;
+use super::{Settings, SubscriptionService};
 
 /// Bounds memory, because clients can create keys and IPv6 addresses freely.
 const MAX_KEYS: usize = 100_000;
 
-/// A request limit per key.
-pub(super) struct Limit<K> {
+/// Detach requests for unknown subscriptions, over all addresses. Each writes a replay record.
+const UNKNOWN_DETACHES_PER_MINUTE: u32 = 120;
+
+/// All limits. A method fails with 429 if its limit is exceeded.
+pub(super) struct Limits {
+    service: Arc<SubscriptionService>,
+    requests: Mutex<Limit<AddressKey>>,
+    failures: Mutex<Limit<AddressKey>>,
+    bad_signatures: Mutex<Limit<AddressKey>>,
+    unknown_detaches: Mutex<Limit<()>>,
+    changes: RateLimit,
+    creations: RateLimit,
+}
+
+impl Limits {
+    pub(super) fn new(service: Arc<SubscriptionService>, settings: &Settings) -> Limits {
+        Limits {
+            service,
+            requests: per_minute(settings.requests_per_minute),
+            failures: per_minute(settings.failures_per_minute),
+            bad_signatures: per_minute(settings.bad_signatures_per_minute),
+            unknown_detaches: per_minute(UNKNOWN_DETACHES_PER_MINUTE),
+            changes: RateLimit::per_hour(settings.carry_calls_per_hour),
+            creations: RateLimit::per_day(settings.new_subscriptions_per_day),
+        }
+    }
+
+    pub(super) fn charge_request(&self, from: AddressKey) -> Result<(), ApiError> {
+        let result = self.requests.lock().take(from, Instant::now());
+        result.map_err(ApiError::too_many)
+    }
+
+    pub(super) fn charge_unknown_detach(&self) -> Result<(), ApiError> {
+        let result = self.unknown_detaches.lock().take((), Instant::now());
+        result.map_err(ApiError::too_many)
+    }
+
+    pub(super) fn record_failure(&self, from: AddressKey) {
+        self.failures.lock().count(from, Instant::now());
+    }
+
+    pub(super) fn record_bad_signature(&self, from: AddressKey) {
+        self.bad_signatures.lock().count(from, Instant::now());
+    }
+
+    pub(super) fn check_failures(&self, from: &AddressKey) -> Result<(), ApiError> {
+        let limits = [&self.failures, &self.bad_signatures];
+        reject_if_throttled(
+            limits
+                .iter()
+                .find_map(|limit| limit.lock().wait(from, Instant::now())),
+        )
+    }
+
+    /// Counts an attach or detach against the subscription's hourly limit.
+    pub(super) async fn charge_change(&self, id: &SubscriptionId) -> Result<(), ApiError> {
+        self.charge_shared(self.changes, &format!("change {id}"))
+            .await
+    }
+
+    /// Counts a new subscription against the address's daily limit.
+    pub(super) async fn charge_creation(&self, from: AddressKey) -> Result<(), ApiError> {
+        self.charge_shared(self.creations, &format!("creation {}", from.address()))
+            .await
+    }
+
+    async fn charge_shared(&self, limit: RateLimit, name: &str) -> Result<(), ApiError> {
+        let (store, key) = (&self.service.store, self.service.secret.keyed_hash(name));
+        let now = store.database_clock().await?;
+        reject_if_throttled(store.charge_rate_limit(&key, limit, now).await?)
+    }
+}
+
+fn reject_if_throttled(wait: Option<Duration>) -> Result<(), ApiError> {
+    wait.map(ApiError::too_many).map_or(Ok(()), Err)
+}
+
+fn per_minute<K: Eq + Hash>(count: u32) -> Mutex<Limit<K>> {
+    Mutex::new(Limit::new(count, Duration::from_secs(60), Instant::now()))
+}
+
+/// An in-memory request limit per key, on the monotonic clock.
+struct Limit<K> {
     limiter: RateLimiter<K>,
     epoch: Instant,
 }
 
 impl<K: Eq + Hash> Limit<K> {
     /// Allows each key `count` requests per `period`.
-    pub(super) fn new(count: u32, period: Duration, now: Instant) -> Limit<K> {
+    fn new(count: u32, period: Duration, now: Instant) -> Limit<K> {
         Limit {
             limiter: RateLimiter::new(count.into(), millis(period), MAX_KEYS),
             epoch: now,
@@ -25,7 +118,7 @@ impl<K: Eq + Hash> Limit<K> {
     }
 
     /// Counts a request if it is allowed, and otherwise returns the time to wait.
-    pub(super) fn take(&mut self, key: K, now: Instant) -> Result<(), Duration> {
+    fn take(&mut self, key: K, now: Instant) -> Result<(), Duration> {
         if let Some(wait) = self.wait(&key, now) {
             return Err(wait);
         }
@@ -34,7 +127,7 @@ impl<K: Eq + Hash> Limit<K> {
     }
 
     /// The time until the key's next request is allowed, if it is throttled.
-    pub(super) fn wait(&self, key: &K, now: Instant) -> Option<Duration> {
+    fn wait(&self, key: &K, now: Instant) -> Option<Duration> {
         let wait = self
             .limiter
             .free_at(key)
@@ -43,7 +136,7 @@ impl<K: Eq + Hash> Limit<K> {
     }
 
     /// Counts a request unless the key is throttled, so that retries do not extend `Retry-After`.
-    pub(super) fn count(&mut self, key: K, now: Instant) {
+    fn count(&mut self, key: K, now: Instant) {
         if self.wait(&key, now).is_none() {
             self.limiter.charge(key, 1, millis(now - self.epoch));
         }

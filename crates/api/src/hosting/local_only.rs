@@ -46,8 +46,8 @@ async fn reject_remote(State(warning): State<Arc<Once>>, request: Request, next:
     );
     warning.call_once(|| tracing::warn!("rejected a hosting request (logged once): {message}"));
     // Never a signed status: clients drop a host that reports no subscription (06 §4).
-    let refusal = ApiError::new(StatusCode::FORBIDDEN, message);
-    with_route(refusal.into_response(), "host")
+    let error = ApiError::new(StatusCode::FORBIDDEN, message);
+    with_route(error.into_response(), "host")
 }
 
 /// Why the request appears to come from another machine, if it does.

@@ -1,10 +1,10 @@
-//! Subscriptions: what devices ask of the host about theirs, on its public port (08 §3, §5 to §9),
-//! and what the host does about them by itself.
+//! The hosting API on the public port (08 §3, §5 to §9), and the jobs that maintain subscriptions.
 //!
-//! Calls that pay or remind aren't here, and answer as what there is not.
+//! The payment and reminder endpoints are not implemented and return 404.
 
 mod attach;
 mod handler;
+mod jobs;
 mod limits;
 mod local_only;
 mod response;
@@ -21,16 +21,15 @@ use axum::response::Response;
 use axum::routing::any;
 use front::AddressKey;
 use hosting::names::DESCRIPTION_PATH;
-use hosting::policy::Policy;
 use minca_record::signing::SigningKey;
-use store::HostingStore;
 
 use handler::Handler;
 use response::{json, with_route};
 
+pub use self::jobs::{LeaderJobs, SweepReport};
 pub use local_only::local_only;
 pub use restore::{RestoreError, RestoredSubscriptions, restore};
-pub use service::{ServiceParts, SpacesChanged, SubscriptionService, SweepReport};
+pub use service::SubscriptionService;
 
 /// The host's public description and rate limits.
 #[derive(Clone, Debug)]
@@ -47,60 +46,37 @@ pub struct Settings {
     pub failures_per_minute: u32,
     /// Requests with a missing or invalid signature, per address and process.
     pub bad_signatures_per_minute: u32,
-    /// Attach and detach requests per subscription.
+    /// Attach and detach requests per subscription, across all processes.
     pub carry_calls_per_hour: u32,
-    /// Subscriptions created per address.
+    /// Subscriptions created per address, across all processes.
     pub new_subscriptions_per_day: u32,
 }
 
-/// What the calls are answered from.
-pub struct Hosting {
-    /// Where the subscriptions are.
-    pub store: Arc<dyn HostingStore>,
-    /// The host key, which signs statuses.
-    pub key: SigningKey,
-    /// On what terms there are subscriptions.
-    pub policy: Policy,
-    /// What follows from a change is done there.
-    pub service: Arc<SubscriptionService>,
-    /// The time now, in seconds since 1970.
-    pub clock: fn() -> u64,
-}
-
-impl Hosting {
-    /// Starts the service of subscriptions, for calls to be answered beside it. `key` is the host's.
-    pub fn start(parts: ServiceParts, key: SigningKey) -> Hosting {
-        Hosting {
-            store: Arc::clone(&parts.store),
-            key,
-            policy: parts.policy.clone(),
-            clock: parts.clock,
-            service: SubscriptionService::start(parts),
-        }
-    }
-}
-
-/// The routes, for the host's public port.
-pub fn routes(hosting: Hosting, config: &Settings) -> Router {
+/// The routes for the public port. `host_key` signs the statuses.
+pub fn routes(
+    service: Arc<SubscriptionService>,
+    host_key: SigningKey,
+    settings: &Settings,
+) -> Router {
     Router::new()
         .route(DESCRIPTION_PATH, any(describe))
-        .route("/host", any(answer))
-        .route("/host/{*call}", any(answer))
-        .with_state(Arc::new(Handler::new(hosting, config)))
+        .route("/host", any(handle))
+        .route("/host/{*call}", any(handle))
+        .with_state(Arc::new(Handler::new(service, host_key, settings)))
 }
 
-async fn describe(State(calls): State<Arc<Handler>>, method: Method) -> Response {
-    with_route(calls.describe(&method), "description")
+async fn describe(State(handler): State<Arc<Handler>>, method: Method) -> Response {
+    with_route(handler.describe(&method), "description")
 }
 
-async fn answer(
-    State(calls): State<Arc<Handler>>,
+async fn handle(
+    State(handler): State<Arc<Handler>>,
     Extension(from): Extension<AddressKey>,
     request: Request,
 ) -> Response {
-    let response = match calls.answer(from, request).await {
+    let response = match handler.handle(from, request).await {
         Ok(status) => json(StatusCode::OK, status),
-        Err(refusal) => refusal.into_response(),
+        Err(error) => error.into_response(),
     };
     with_route(response, "host")
 }

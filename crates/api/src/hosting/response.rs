@@ -7,28 +7,29 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use front::RouteLabel;
+use store::{ControlError, StoreError};
 
-/// A call that isn't answered as it asks. What is said is for people, and names nothing kept.
+/// An error response. The message is for people and reveals no stored data.
 #[derive(Debug)]
 pub(super) struct ApiError {
     pub(super) status: StatusCode,
-    pub(super) why: String,
-    /// For how long it is no use to ask again.
-    pub(super) wait: Option<Duration>,
+    message: String,
+    /// The `Retry-After` delay.
+    retry_after: Option<Duration>,
 }
 
 impl ApiError {
-    pub(super) fn new(status: StatusCode, why: impl ToString) -> ApiError {
+    pub(super) fn new(status: StatusCode, message: impl ToString) -> ApiError {
         ApiError {
             status,
-            why: why.to_string(),
-            wait: None,
+            message: message.to_string(),
+            retry_after: None,
         }
     }
 
-    pub(super) fn too_many(wait: Duration) -> ApiError {
+    pub(super) fn too_many(retry_after: Duration) -> ApiError {
         ApiError {
-            wait: Some(wait),
+            retry_after: Some(retry_after),
             ..ApiError::new(
                 StatusCode::TOO_MANY_REQUESTS,
                 "too many requests: try again later",
@@ -36,37 +37,53 @@ impl ApiError {
         }
     }
 
-    /// The database or the bucket doesn't do what it should.
+    /// The database, the bucket or another process is unavailable.
     pub(super) fn unavailable() -> ApiError {
         ApiError::new(
             StatusCode::SERVICE_UNAVAILABLE,
-            "the host can't do this now: try again in a while",
+            "the host is temporarily unavailable: try again later",
         )
     }
 
     pub(super) fn into_response(self) -> Response {
-        let body = serde_json::json!({ "error": self.why }).to_string();
+        let body = serde_json::json!({ "error": self.message }).to_string();
         let mut response = json(self.status, body);
-        if let Some(wait) = self.wait {
-            // Rounded up: no earlier than it is of use.
-            let seconds = HeaderValue::from(wait.as_secs() + u64::from(wait.subsec_nanos() > 0));
+        if let Some(retry_after) = self.retry_after {
+            // Rounded up, so that the retry is not early.
+            let seconds = HeaderValue::from(
+                retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0),
+            );
             response.headers_mut().insert(RETRY_AFTER, seconds);
         }
         response
     }
 }
 
-/// An answer that nobody may keep.
+impl From<ControlError> for ApiError {
+    fn from(error: ControlError) -> ApiError {
+        // Not a warning: clients control the volume, and background jobs report an outage.
+        tracing::debug!(%error, "a hosting request failed");
+        ApiError::unavailable()
+    }
+}
+
+impl From<StoreError> for ApiError {
+    fn from(error: StoreError) -> ApiError {
+        ControlError::Store(error).into()
+    }
+}
+
+/// A response that must not be cached.
 pub(super) fn json(status: StatusCode, body: String) -> Response {
-    with(status, body, "no-store")
+    json_response(status, body, "no-store")
 }
 
-/// An answer that anybody may keep for a while.
+/// A response that may be cached for five minutes.
 pub(super) fn public_json(body: String) -> Response {
-    with(StatusCode::OK, body, "public, max-age=300")
+    json_response(StatusCode::OK, body, "public, max-age=300")
 }
 
-fn with(status: StatusCode, body: String, cache: &'static str) -> Response {
+fn json_response(status: StatusCode, body: String, cache: &'static str) -> Response {
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = status;
     let headers = response.headers_mut();

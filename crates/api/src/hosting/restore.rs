@@ -9,7 +9,7 @@ use hosting::reasons::End;
 use hosting::subscription::{Subscription, SubscriptionId};
 use store::{HostingStore, NewSpace, StoreError, SubscriptionChange, Written};
 
-use super::attach::TRIES;
+use super::attach::MAX_ATTEMPTS;
 
 /// Subscriptions written to the database in one step.
 const PAGE: usize = 500;
@@ -28,11 +28,11 @@ pub enum RestoreError {
 /// The outcome of a restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RestoredSubscriptions {
-    /// Those that the bucket has.
+    /// Subscriptions found in the bucket.
     pub listed: u64,
-    /// Those of them that the database lacked, or knew as they were before.
+    /// Subscriptions that were missing or outdated in the database.
     pub lost: u64,
-    /// Documents that can't be read, or whose carry space or pass can't be taken any more.
+    /// Backups that are unreadable, or whose carry space or pass is invalid.
     pub unreadable: u64,
 }
 
@@ -60,7 +60,7 @@ pub async fn restore(
             Err(error) => return Err(error.into()),
         };
         restored.listed += 1;
-        match asked_by(store, &subscription).await? {
+        match referenced_space(store, &subscription).await? {
             None if subscription.asks_by().is_some() => restored.unreadable += 1,
             asked => page.push((subscription, asked)),
         }
@@ -104,14 +104,14 @@ pub(super) async fn merge_backup(
     backup: &SubscriptionBackup,
     now: u64,
 ) -> Result<bool, StoreError> {
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let Some(row) = store.subscription(id).await? else {
             return Ok(false);
         };
         let Some(merged) = backup.merge_into(&row, store).await? else {
             return Ok(false);
         };
-        let asked = asked_by(store, &merged).await?;
+        let asked = referenced_space(store, &merged).await?;
         let change = SubscriptionChange {
             asked: asked.as_ref(),
             is_from_bucket: true,
@@ -129,9 +129,9 @@ pub(super) async fn merge_backup(
     Err(StoreError::Unavailable(cause.to_owned()))
 }
 
-/// The space that a subscription references directly: its carry space, or the space whose own it is.
-/// If the invite or pass is unreadable, the space is looked up among those just restored.
-async fn asked_by(
+/// The space that a subscription references directly: its carry space, or the subscribing space. If
+/// the invite or pass is unreadable, the space is looked up among those just restored.
+async fn referenced_space(
     store: &dyn HostingStore,
     subscription: &Subscription,
 ) -> Result<Option<NewSpace>, StoreError> {

@@ -1,4 +1,4 @@
-//! Calls about a space's own subscription (08 §6.2, §19). Nobody signs them: a pass proves itself.
+//! Requests about a space's own subscription (08 §6.2, §19). They are unsigned: the pass is the proof.
 
 use std::sync::Arc;
 
@@ -13,23 +13,22 @@ use hosting::reasons::End;
 use hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{NewSpace, SubscriptionChange, Suspended, Written};
-use tokio::time::Instant;
 
-use super::attach::TRIES;
-use super::handler::{Handler, no_money, read_body};
+use super::attach::MAX_ATTEMPTS;
+use super::handler::{Handler, payments_unsupported, read_body};
 use super::response::ApiError;
 
-/// The longest body that a pass comes in: a lawful constitution can be long (08 §17.2).
+/// The body limit for a pass, which includes a constitution (08 §17.2).
 const MAX_PASS_BYTES: usize = 1 << 20;
 
-/// Whether a call is one of these.
-pub(super) fn is_about_a_space(request: &Request) -> bool {
+/// Whether the request targets a space's own subscription.
+pub(super) fn is_space_request(request: &Request) -> bool {
     request.uri().path().starts_with(SPACES_PATH)
 }
 
 impl Handler {
-    /// Answers a call about a space's own subscription with a signed status.
-    pub(super) async fn answer_about_space(
+    /// Handles such a request and returns a signed status.
+    pub(super) async fn handle_space(
         self: &Arc<Self>,
         from: AddressKey,
         request: Request,
@@ -41,60 +40,54 @@ impl Handler {
             SpaceCall::Status => {}
             SpaceCall::HandPass => {
                 let body = read_body(body, MAX_PASS_BYTES).await?;
-                self.hand_pass(space, &body, from).await?;
+                self.submit_pass(space, &body, from).await?;
             }
-            SpaceCall::Pay | SpaceCall::Remind => return Err(no_money()),
+            SpaceCall::Pay | SpaceCall::Remind => return Err(payments_unsupported()),
         }
         self.status(id).await
     }
 
-    /// Has the space held by the pass in the body. Returns once that is as lasting as it can be.
-    async fn hand_pass(
+    /// Hosts the space with the pass in `body`, and waits for the backup.
+    async fn submit_pass(
         self: &Arc<Self>,
         space: ContentId,
         body: &Bytes,
         from: AddressKey,
     ) -> Result<(), ApiError> {
-        let store = &self.hosting.store;
+        let store = &self.service.store;
         let id = SubscriptionId::Space(space);
-        for _ in 0..TRIES {
-            let had = store.subscription(&id).await?;
-            let replaces = had.as_ref().map(|had| had.revision);
-            let (body, now) = (body.clone(), (self.hosting.clock)());
-            let taken = self.off_the_sockets(move |hosting| {
+        for _ in 0..MAX_ATTEMPTS {
+            let current = store.subscription(&id).await?;
+            let replaces = current.as_ref().map(|current| current.revision);
+            let (body, now) = (body.clone(), (self.service.clock)());
+            let validated = self.run_blocking(move |handler| {
                 let known = Known {
                     space,
-                    subscription: had.as_ref(),
-                    policy: &hosting.policy,
+                    subscription: current.as_ref(),
+                    policy: &handler.service.policy,
                     now,
                 };
                 take_pass(&body, &known)
             });
-            let Some(Handed { subscription, pass }) = taken.await?? else {
-                // It may be one that comes again since the bucket didn't have it in time. Nobody is to
-                // be let go for it, which would take a look at every open space.
+            let Some(Handed { subscription, pass }) = validated.await?? else {
+                // No change, but this may be the retry of a request whose backup timed out.
                 let revision = replaces.unwrap_or_default();
-                let is_documented = self.hosting.service.wait_for_document(&id, revision);
-                return match is_documented.await {
-                    true => Ok(()),
-                    false => Err(ApiError::unavailable()),
-                };
+                return Ok(self.service.wait_for_backup(&id, revision).await?);
             };
             if store.is_suspended(&Suspended::Space(space)).await? {
-                let why = "this host doesn't carry the space";
-                return Err(ApiError::new(StatusCode::FORBIDDEN, why));
+                let cause = "this host doesn't carry the space";
+                return Err(ApiError::new(StatusCode::FORBIDDEN, cause));
             }
             if replaces.is_none() {
-                let made = self.limits().made.take(from, Instant::now());
-                made.map_err(ApiError::too_many)?;
+                self.limits.charge_creation(from).await?;
             }
             let change = SubscriptionChange {
                 asked: Some(&NewSpace::from(pass.space())),
-                delete_at: self.hosting.service.deadline(End::Replaced),
+                delete_at: self.service.deadline(End::Replaced.keeps_for()).await?,
                 ..SubscriptionChange::new(&subscription, replaces)
             };
             if store.write_subscription(&change).await? != Written::Changed {
-                return self.settle(&id).await;
+                return self.propagate(&id).await;
             }
         }
         Err(ApiError::unavailable())
@@ -102,8 +95,8 @@ impl Handler {
 }
 
 impl From<PassNotTaken> for ApiError {
-    fn from(why: PassNotTaken) -> ApiError {
-        let status = StatusCode::from_u16(why.http_status());
-        ApiError::new(status.unwrap_or(StatusCode::BAD_REQUEST), why)
+    fn from(cause: PassNotTaken) -> ApiError {
+        let status = StatusCode::from_u16(cause.http_status());
+        ApiError::new(status.unwrap_or(StatusCode::BAD_REQUEST), cause)
     }
 }

@@ -1,4 +1,4 @@
-//! Attaching a carry space by a call, and taking it away.
+//! Attaching and detaching a carry space, and restoring the result.
 
 use std::sync::Arc;
 
@@ -19,12 +19,12 @@ use minca_record::signing::SigningKey;
 use serde_json::{Value, json};
 use store::{Reasons, SqliteStore, SubscriptionChange, Subscriptions, Written};
 
-use super::{Host, NOW, body, is_refused, key, settings, text, vectors};
+use super::{Host, NOW, assert_error, body, key, settings, text, vectors};
 
 pub(super) const DAY: u64 = 24 * 60 * 60;
 
-/// The body by which the vectors' account hands over its carry space, with an invite by `author`.
-fn handing_over(author: &SigningKey, role: Option<&str>) -> Vec<u8> {
+/// An attach request body for the vectors' account, with an invite by `author`.
+pub(super) fn attach_body(author: &SigningKey, role: Option<&str>) -> Vec<u8> {
     let carry = &vectors()["spaces"]["carry"];
     let space = json::read(carry["space"].to_string().as_bytes(), MESSAGE_DEPTH).unwrap();
     let space = Constitution::check(space).unwrap();
@@ -42,8 +42,8 @@ fn handing_over(author: &SigningKey, role: Option<&str>) -> Vec<u8> {
     body.to_string().into_bytes()
 }
 
-/// A request about the carry space of the vectors' subscription, as it is sent.
-struct Call {
+/// A signed attach or detach request.
+pub(super) struct Call {
     method: &'static str,
     target: String,
     signed: String,
@@ -51,7 +51,7 @@ struct Call {
 }
 
 impl Call {
-    fn new(method: &'static str, by: &SigningKey, body: Vec<u8>, at: u64) -> Call {
+    pub(super) fn new(method: &'static str, by: &SigningKey, body: Vec<u8>, at: u64) -> Call {
         let target = format!("/host/subscriptions/{}/carry", by.did());
         let request = Request {
             method,
@@ -66,28 +66,28 @@ impl Call {
         }
     }
 
-    async fn send(&self, host: &Host) -> HttpAnswer {
+    pub(super) async fn send(&self, host: &Host) -> HttpAnswer {
         let signed = Some(self.signed.as_str());
-        host.ask(self.method, &self.target, signed, &self.body)
+        host.request(self.method, &self.target, signed, &self.body)
             .await
     }
 }
 
-/// What the vectors' host seals documents with.
+/// The bucket secret of the vectors' host.
 pub(super) fn secret() -> BucketSecret {
     let seed = vectors()["keys"]["host"]["seed_base64url"].clone();
     BucketSecret::of_host(&base64url::decode_exact(text(&seed)).unwrap())
 }
 
-/// What a signed status says.
-pub(super) fn status(answer: &HttpAnswer) -> Value {
+/// The payload of a successful status response.
+pub(super) fn status(response: &HttpAnswer) -> Value {
     assert_eq!(
-        answer.status,
+        response.status,
         200,
         "{}",
-        String::from_utf8_lossy(&answer.body)
+        String::from_utf8_lossy(&response.body)
     );
-    serde_json::from_str(text(&body(answer)["payload"])).unwrap()
+    serde_json::from_str(text(&body(response)["payload"])).unwrap()
 }
 
 impl Host {
@@ -102,13 +102,13 @@ impl Host {
         subscription
     }
 
-    async fn kept(&self) -> Option<Subscription> {
+    pub(super) async fn row(&self) -> Option<Subscription> {
         let id = SubscriptionId::Account(key("subscription").did());
         self.store.subscription(&id).await.unwrap()
     }
 
-    /// The subscription as the bucket has it.
-    fn documented(&self) -> Option<Subscription> {
+    /// The subscription's backup in the bucket.
+    pub(super) fn backup(&self) -> Option<Subscription> {
         let id = SubscriptionId::Account(key("subscription").did());
         let name = document_name(&id);
         let names = name.split('/').map(encode_file_name);
@@ -125,30 +125,30 @@ impl Host {
 }
 
 #[tokio::test]
-async fn a_carry_space_is_attached_and_taken_away_and_a_copy_of_either_call_does_nothing() {
+async fn replaying_an_attach_or_detach_has_no_effect() {
     let host = Host::start(&settings()).await;
     let own = key("subscription");
     host.paid().await;
     let early = Call::new("DELETE", &own, Vec::new(), NOW - 1);
     assert_eq!(status(&early.send(&host).await)["carrying"], false);
-    let attach = Call::new("PUT", &own, handing_over(&key("account"), None), NOW);
+    let attach = Call::new("PUT", &own, attach_body(&key("account"), None), NOW);
     let attached = status(&attach.send(&host).await);
     assert_eq!(attached["carrying"], true);
     assert_eq!(attached["spaces"], 0);
-    // Before it is answered the bucket has it.
-    let kept = host.kept().await.unwrap();
-    assert!(kept.carry.is_some());
-    assert_eq!(host.documented(), Some(kept.clone()));
+    // The backup precedes the response.
+    let row = host.row().await.unwrap();
+    assert!(row.carry.is_some());
+    assert_eq!(host.backup(), Some(row.clone()));
     assert_eq!(status(&attach.send(&host).await)["carrying"], true);
-    assert_eq!(host.kept().await, Some(kept.clone()));
+    assert_eq!(host.row().await, Some(row.clone()));
 
-    // What had nothing to take away takes away nothing later either.
+    // A detach that had no effect has none when replayed.
     assert_eq!(status(&early.send(&host).await)["carrying"], true);
 
     let detach = Call::new("DELETE", &own, Vec::new(), NOW + 1);
     assert_eq!(status(&detach.send(&host).await)["carrying"], false);
-    let left = host.kept().await.unwrap();
-    assert_eq!((left.paid_until, left.carry), (kept.paid_until, None));
+    let left = host.row().await.unwrap();
+    assert_eq!((left.paid_until, left.carry), (row.paid_until, None));
     // A copy of the first call, as a proxy may send it again.
     assert_eq!(status(&attach.send(&host).await)["carrying"], false);
     let again = Call::new("PUT", &own, attach.body.clone(), NOW + 2);
@@ -157,18 +157,18 @@ async fn a_carry_space_is_attached_and_taken_away_and_a_copy_of_either_call_does
 }
 
 #[tokio::test]
-async fn what_may_not_be_carried_leaves_nothing_behind() {
+async fn a_rejected_attach_changes_no_subscription() {
     let (own, account) = (key("subscription"), key("account"));
-    let good = handing_over(&account, None);
+    let good = attach_body(&account, None);
     let host = Host::start(&settings()).await;
     let unpaid = Call::new("PUT", &own, good.clone(), NOW);
-    is_refused(&unpaid.send(&host).await, 402);
-    assert_eq!(host.kept().await, None);
+    assert_error(&unpaid.send(&host).await, 402);
+    assert_eq!(host.row().await, None);
 
     let subscription = host.paid().await;
     for (at, bad) in [
-        handing_over(&key("other"), None),
-        handing_over(&account, Some("writer")),
+        attach_body(&key("other"), None),
+        attach_body(&account, Some("writer")),
         b"{}".to_vec(),
         b"not JSON".to_vec(),
     ]
@@ -176,28 +176,28 @@ async fn what_may_not_be_carried_leaves_nothing_behind() {
     .enumerate()
     {
         let call = Call::new("PUT", &own, bad, NOW + at as u64);
-        is_refused(&call.send(&host).await, 400);
+        assert_error(&call.send(&host).await, 400);
     }
-    assert_eq!(host.kept().await, Some(subscription));
+    assert_eq!(host.row().await, Some(subscription));
 
     let for_others = Policy::free(Some([key("other").did()].into()));
     let host = Host::with(&settings(), for_others, || NOW).await;
-    is_refused(
+    assert_error(
         &Call::new("PUT", &own, good.clone(), NOW).send(&host).await,
         403,
     );
-    assert_eq!(host.kept().await, None);
+    assert_eq!(host.row().await, None);
     let for_it = Policy::free(Some([account.did()].into()));
     let host = Host::with(&settings(), for_it, || NOW).await;
-    let made = status(&Call::new("PUT", &own, good, NOW).send(&host).await);
+    let created = status(&Call::new("PUT", &own, good, NOW).send(&host).await);
     assert_eq!(
-        (&made["state"], &made["carrying"]),
+        (&created["state"], &created["carrying"]),
         (&json!("active"), &json!(true))
     );
 }
 
 #[tokio::test]
-async fn a_change_that_the_bucket_didnt_take_isnt_answered_as_made() {
+async fn a_change_is_not_acknowledged_without_its_backup() {
     let host = Host::start(&settings()).await;
     host.paid().await;
     // A file where a folder has to be.
@@ -205,16 +205,16 @@ async fn a_change_that_the_bucket_didnt_take_isnt_answered_as_made() {
     std::fs::create_dir_all(host.folder.path().join("bucket")).unwrap();
     let _ = std::fs::remove_dir_all(&folder);
     std::fs::write(&folder, b"").unwrap();
-    let body = handing_over(&key("account"), None);
+    let body = attach_body(&key("account"), None);
     let attach = Call::new("PUT", &key("subscription"), body, NOW);
-    is_refused(&attach.send(&host).await, 503);
+    assert_error(&attach.send(&host).await, 503);
     std::fs::remove_file(&folder).unwrap();
     assert_eq!(status(&attach.send(&host).await)["carrying"], true);
-    assert_eq!(host.documented(), host.kept().await);
+    assert_eq!(host.backup(), host.row().await);
 }
 
 #[tokio::test]
-async fn who_attaches_too_often_or_makes_too_many_subscriptions_has_to_wait() {
+async fn attaches_and_new_subscriptions_are_rate_limited() {
     let account = key("account").did();
     let free = Policy::free(Some([account].into()));
     let mut settings = settings();
@@ -223,7 +223,7 @@ async fn who_attaches_too_often_or_makes_too_many_subscriptions_has_to_wait() {
         settings.new_subscriptions_per_day,
     ) = (2, 3);
     let host = Host::with(&settings, free, || NOW).await;
-    let body = handing_over(&key("account"), None);
+    let body = attach_body(&key("account"), None);
     let subscriber = |n: u8| minca_record::derive::identity_key(&[n; 32]);
     let attach = async |n: u8, at: u64| {
         let call = Call::new("PUT", &subscriber(n), body.clone(), at);
@@ -232,26 +232,26 @@ async fn who_attaches_too_often_or_makes_too_many_subscriptions_has_to_wait() {
     for n in 1..=3 {
         assert_eq!(status(&attach(n, NOW).await)["carrying"], true);
     }
-    is_refused(&attach(4, NOW).await, 429);
-    // Those there are can still change theirs, as often as they may.
+    assert_error(&attach(4, NOW).await, 429);
+    // Existing subscriptions are subject only to the hourly limit.
     assert_eq!(status(&attach(1, NOW + 1).await)["carrying"], true);
-    is_refused(&attach(1, NOW + 2).await, 429);
+    assert_error(&attach(1, NOW + 2).await, 429);
 }
 
 #[tokio::test]
-async fn a_database_from_before_learns_what_the_bucket_knows_better() {
+async fn restore_updates_an_outdated_database() {
     let host = Host::start(&settings()).await;
     let old = host.paid().await;
     let attach = Call::new(
         "PUT",
         &key("subscription"),
-        handing_over(&key("account"), None),
+        attach_body(&key("account"), None),
         NOW,
     );
     assert_eq!(status(&attach.send(&host).await)["carrying"], true);
-    let known = host.kept().await.unwrap();
+    let known = host.row().await.unwrap();
 
-    // The copy has the subscription as it was before it was paid for longer, and nothing attached.
+    // The database copy predates the attach.
     let folder = tempfile::tempdir().unwrap();
     let copy = SqliteStore::open(folder.path()).await.unwrap();
     let change = SubscriptionChange::new(&old, None);
@@ -279,13 +279,13 @@ async fn a_database_from_before_learns_what_the_bucket_knows_better() {
 }
 
 #[tokio::test]
-async fn who_was_carried_for_nothing_has_a_grace_period_after_a_restore_too() {
+async fn a_free_subscription_keeps_its_grace_period_after_a_restore() {
     let free = Policy::free(Some([key("account").did()].into()));
     let host = Host::with(&settings(), free, || NOW).await;
     let attach = Call::new(
         "PUT",
         &key("subscription"),
-        handing_over(&key("account"), None),
+        attach_body(&key("account"), None),
         NOW,
     );
     assert_eq!(status(&attach.send(&host).await)["carrying"], true);
@@ -304,11 +304,11 @@ async fn a_full_subscription_reports_since_and_until() {
     };
     let host = Host::with(&settings(), policy, || NOW).await;
     host.paid().await;
-    let body = handing_over(&key("account"), None);
+    let body = attach_body(&key("account"), None);
     let attach = Call::new("PUT", &key("subscription"), body, NOW);
-    let said = status(&attach.send(&host).await);
+    let payload = status(&attach.send(&host).await);
     assert_eq!(
-        said["full"],
+        payload["full"],
         json!({ "since": NOW, "until": NOW + 30 * DAY })
     );
 }
@@ -326,14 +326,16 @@ impl Host {
 async fn none_and_lapsed_are_not_signed_while_the_bucket_is_ahead() {
     let host = Host::start(&settings()).await;
     let own = key("subscription");
+    // The backup job would repair the rollback.
+    host.jobs.stop().await;
     let unpaid = Subscription::new(SubscriptionId::Account(own.did()), NOW);
     let mut paid = unpaid.clone();
     paid.pay_until(NOW + DAY);
     host.put_document(&paid, &secret()).await;
-    is_refused(&host.status(&own, &own, NOW).await, 503);
+    assert_error(&host.status(&own, &own, NOW).await, 503);
     let rolled_back = SubscriptionChange::new(&unpaid, None);
     host.store.write_subscription(&rolled_back).await.unwrap();
-    is_refused(&host.status(&own, &own, NOW).await, 503);
+    assert_error(&host.status(&own, &own, NOW).await, 503);
     restore(&*host.store, &host.bucket().await, &secret(), NOW)
         .await
         .unwrap();
@@ -347,13 +349,13 @@ async fn none_and_lapsed_are_not_signed_while_the_bucket_is_ahead() {
 async fn a_revision_reused_after_a_rollback_keeps_both_changes() {
     let host = Host::start(&settings()).await;
     let before = host.paid().await;
-    let body = handing_over(&key("account"), None);
+    let body = attach_body(&key("account"), None);
     status(
         &Call::new("PUT", &key("subscription"), body, NOW)
             .send(&host)
             .await,
     );
-    let attached = host.kept().await.unwrap();
+    let attached = host.row().await.unwrap();
 
     let folder = tempfile::tempdir().unwrap();
     let rolled_back = SqliteStore::open(folder.path()).await.unwrap();
@@ -391,7 +393,7 @@ async fn the_sweep_keeps_a_subscription_whose_backup_is_paid_or_unreadable() {
     let clock = || std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
     for sealed_with in [secret(), BucketSecret::of_host(&[9; 32])] {
         let host = Host::with(&settings(), Policy::paid(), clock).await;
-        host.service.stop().await;
+        host.jobs.stop().await;
         let lapsed = Subscription::new(SubscriptionId::Account(key("subscription").did()), 1);
         let mut paid = lapsed.clone();
         paid.pay_until(clock() + DAY);
@@ -403,6 +405,6 @@ async fn the_sweep_keeps_a_subscription_whose_backup_is_paid_or_unreadable() {
             .await
             .unwrap();
         assert!(host.service.sweep().await.unwrap().ran);
-        assert!(host.kept().await.is_some());
+        assert!(host.row().await.is_some());
     }
 }

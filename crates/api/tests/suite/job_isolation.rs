@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use api::hosting::{ServiceParts, SubscriptionService};
+use api::hosting::{LeaderJobs, SubscriptionService};
 use bucket::{Bucket, FolderStore};
 use hosting::document::BucketSecret;
 use hosting::policy::Policy;
 use hosting::subscription::{Subscription, SubscriptionId};
-use jobs::{JobMetrics, Queue};
+use jobs::JobMetrics;
 use minca_record::content_id::ContentId;
 use store::{SqliteStore, SubscriptionChange, Subscriptions};
 use testkit::bad_vendor::{BadVendor, PutFault};
 use testkit::eventually;
-use tokio::sync::Semaphore;
+use tokio::sync::watch;
 
 fn now() -> u64 {
     std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()
@@ -20,7 +20,6 @@ fn now() -> u64 {
 
 #[tokio::test]
 async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
-    static SWEEPING: Semaphore = Semaphore::const_new(0);
     let folder = tempfile::tempdir().unwrap();
     let store = Arc::new(
         SqliteStore::open(&folder.path().join("data"))
@@ -42,32 +41,35 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
         (id, subscription.revision)
     };
     let [lapsed, stuck, healthy] = [1, 2, 3].map(|number| ContentId::of(&[number]));
-    subscribe(lapsed, 2).await;
+    let (lapsed, revision) = subscribe(lapsed, 2).await;
+    store.mark_documented(&lapsed, revision).await.unwrap();
+    // The sweep reads this backup to confirm the lapse.
+    let name = hosting::document::document_name(&lapsed);
+    objects.hold_up(name.rsplit('/').next().unwrap(), 0);
     let (stuck, stuck_revision) = subscribe(stuck, now() + 86_400).await;
     let name = hosting::document::document_name(&stuck);
     objects.break_puts(&name, PutFault::Hang);
-    let service = SubscriptionService::start(ServiceParts {
-        retention,
-        store: Arc::clone(&store) as _,
-        bucket: Bucket::new(Arc::new(objects.clone()), "").unwrap(),
-        secret: BucketSecret::of_host(&[1; 32]),
-        policy: Policy::paid(),
-        clock: now,
-        due: Queue::default(),
-        metrics: JobMetrics::register(&prometheus::Registry::new()).unwrap(),
-        is_in_charge: Box::new(|| true),
-        has_others: false,
-        // The sweep calls this after removing the lapsed subscription.
-        spaces_changed: Box::new(|| {
-            SWEEPING.add_permits(1);
-            Box::pin(std::future::pending())
-        }),
-    });
-    eventually!(SWEEPING.available_permits() > 0 && objects.broken_puts() > 0);
+    let service = Arc::new(SubscriptionService::new(
+        Arc::clone(&store) as _,
+        Arc::clone(&store) as _,
+        Bucket::new(Arc::new(objects.clone()), "").unwrap(),
+        BucketSecret::of_host(&[1; 32]),
+        Policy::paid(),
+        now,
+    ));
+    let (_leadership, lease) = watch::channel(Some(super::acquire_leadership(&*store).await));
+    let metrics = JobMetrics::register(&prometheus::Registry::new()).unwrap();
+    let jobs = LeaderJobs::start(Arc::clone(&service), lease, metrics);
+    eventually!(objects.broken_puts() > 0);
 
     let (healthy, revision) = subscribe(healthy, now() + 86_400).await;
-    assert!(service.wait_for_document(&healthy, revision).await);
+    service.wait_for_backup(&healthy, revision).await.unwrap();
+    assert!(store.subscription(&lapsed).await.unwrap().is_some());
     objects.let_go();
-    assert!(service.wait_for_document(&stuck, stuck_revision).await);
-    service.stop().await;
+    service
+        .wait_for_backup(&stuck, stuck_revision)
+        .await
+        .unwrap();
+    eventually!(store.subscription(&lapsed).await.unwrap().is_none());
+    jobs.stop().await;
 }

@@ -1,7 +1,8 @@
-//! What devices ask about their subscriptions, over a socket, with the vectors of part 08.
+//! Tests of the hosting API over real sockets, using the test vectors of part 08.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test code")]
 
 mod attach;
+mod cluster;
 mod job_isolation;
 mod space;
 
@@ -10,22 +11,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::hosting::Settings;
-use api::hosting::{Hosting, ServiceParts, SubscriptionService, routes};
+use api::hosting::{LeaderJobs, Settings, SubscriptionService, routes};
 use bucket::{Bucket, FolderStore};
 use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity};
-use hosting::document::BucketSecret;
 use hosting::policy::Policy;
 use hosting::request::Request;
 use hosting::subscription::{Subscription, SubscriptionId};
+use jobs::JobMetrics;
 use member::raw::{HttpAnswer, http};
 use minca_record::base64url;
 use minca_record::derive::identity_key;
 use minca_record::signing::SigningKey;
 use serde_json::{Value, json};
-use store::{HostingStore, SqliteStore, SubscriptionChange, Subscriptions, Written};
+use store::{
+    Holder, HostingStore, LeaderLease, Shard, SqliteStore, Store, SubscriptionChange, Written,
+};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 /// The vectors' own time, in seconds since 1970.
 const NOW: u64 = 1_790_422_901;
@@ -56,13 +59,35 @@ fn settings() -> Settings {
     }
 }
 
+trait Database: Store + HostingStore {}
+
+impl<T: Store + HostingStore> Database for T {}
+
+async fn acquire_leadership(store: &dyn Store) -> LeaderLease {
+    let mut leases;
+    testkit::eventually!({
+        let acquire = store.acquire_leases(
+            Holder([1; 16]),
+            &[Shard::LEADER],
+            Duration::from_secs(3_600),
+        );
+        leases = acquire.await.unwrap();
+        !leases.is_empty()
+    });
+    LeaderLease::new(leases[0]).unwrap()
+}
+
+/// One API instance, without a worker.
 struct Host {
     address: SocketAddr,
-    store: Arc<SqliteStore>,
+    store: Arc<dyn Database>,
+    jobs: LeaderJobs,
+    leadership: watch::Sender<Option<LeaderLease>>,
+    metrics: JobMetrics,
     service: Arc<SubscriptionService>,
     _front: FrontHandle,
     _link: Box<dyn std::any::Any>,
-    folder: TempDir,
+    folder: Arc<TempDir>,
 }
 
 impl Host {
@@ -74,29 +99,42 @@ impl Host {
         let folder = tempfile::tempdir().unwrap();
         let store = SqliteStore::open(&folder.path().join("data")).await;
         let store = Arc::new(store.unwrap());
+        let retention = store::RetentionClock::new(Arc::clone(&store) as _, clock);
+        retention.read().await.unwrap();
+        let host = Host::follower(store, Arc::new(folder), settings, policy, clock).await;
+        host.lead().await;
+        host
+    }
+
+    async fn lead(&self) {
+        self.leadership
+            .send_replace(Some(acquire_leadership(&*self.store).await));
+    }
+
+    async fn follower(
+        store: Arc<dyn Database>,
+        folder: Arc<TempDir>,
+        settings: &Settings,
+        policy: Policy,
+        clock: fn() -> u64,
+    ) -> Host {
         let objects = FolderStore::open(folder.path().join("bucket"), "host").await;
-        let seed = vectors()["keys"]["host"]["seed_base64url"].clone();
-        let seed = base64url::decode_exact(seed.as_str().unwrap()).unwrap();
-        let service = ServiceParts {
-            store: Arc::clone(&store) as Arc<dyn HostingStore>,
-            bucket: Bucket::new(Arc::new(objects.unwrap()), "").unwrap(),
-            secret: BucketSecret::of_host(&seed),
+        let bucket = Bucket::new(Arc::new(objects.unwrap()), "").unwrap();
+        let service = Arc::new(SubscriptionService::new(
+            Arc::clone(&store) as _,
+            Arc::clone(&store) as _,
+            bucket,
+            attach::secret(),
             policy,
             clock,
-            due: jobs::Queue::default(),
-            metrics: jobs::JobMetrics::register(&prometheus::Registry::new()).unwrap(),
-            is_in_charge: Box::new(|| true),
-            retention: Arc::new(store::RetentionClock::new(Arc::clone(&store) as _, clock)),
-            has_others: false,
-            spaces_changed: Box::new(|| Box::pin(async {})),
-        };
-        service.retention.read().await.unwrap();
+        ));
+        let job_metrics = JobMetrics::register(&prometheus::Registry::new()).unwrap();
+        let (leadership, lease) = watch::channel(None);
+        let jobs = LeaderJobs::start(Arc::clone(&service), lease, job_metrics.clone());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let hosting = Hosting::start(service, key("host"));
-        let service = Arc::clone(&hosting.service);
         let config = FrontConfig {
-            extra_routes: Some(routes(hosting, settings)),
+            extra_routes: Some(routes(Arc::clone(&service), key("host"), settings)),
             ..FrontConfig::default()
         };
         let (front_end, worker_end) = link::pair();
@@ -105,6 +143,9 @@ impl Host {
         let listeners = vec![front::tcp(listener)];
         Host {
             address,
+            jobs,
+            leadership,
+            metrics: job_metrics,
             store,
             service,
             _front: Front::start(
@@ -119,7 +160,7 @@ impl Host {
         }
     }
 
-    async fn ask(
+    async fn request(
         &self,
         method: &str,
         target: &str,
@@ -134,11 +175,11 @@ impl Host {
         )
         .into_bytes();
         request.extend(body);
-        let answer = http(self.address, &request, Duration::from_secs(20)).await;
-        answer.unwrap()
+        let response = http(self.address, &request, Duration::from_secs(20)).await;
+        response.unwrap()
     }
 
-    /// Asks how the subscription of `about` stands, signed by `by` at `at`.
+    /// Requests the status of `about`'s subscription, signed by `by` at `at`.
     async fn status(&self, about: &SigningKey, by: &SigningKey, at: u64) -> HttpAnswer {
         let target = format!("/host/subscriptions/{}", about.did());
         let request = Request {
@@ -147,56 +188,58 @@ impl Host {
             body: b"",
         };
         let signed = request.authorize(by, at);
-        self.ask("GET", &target, Some(&signed), b"").await
+        self.request("GET", &target, Some(&signed), b"").await
     }
 }
 
-fn body(answer: &HttpAnswer) -> Value {
-    serde_json::from_slice(&answer.body).unwrap()
+fn body(response: &HttpAnswer) -> Value {
+    serde_json::from_slice(&response.body).unwrap()
 }
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap()
 }
 
-/// Whether it is an error that says something, for every page and for now alone.
-fn is_refused(answer: &HttpAnswer, status: u16) {
-    assert_eq!(answer.status, status);
-    assert!(!text(&body(answer)["error"]).is_empty());
-    assert_eq!(answer.header("cache-control"), Some("no-store"));
-    assert_eq!(answer.header("access-control-allow-origin"), Some("*"));
+/// Asserts an uncacheable error response with a message and CORS headers.
+fn assert_error(response: &HttpAnswer, status: u16) {
+    assert_eq!(response.status, status);
+    assert!(!text(&body(response)["error"]).is_empty());
+    assert_eq!(response.header("cache-control"), Some("no-store"));
+    assert_eq!(response.header("access-control-allow-origin"), Some("*"));
     assert_eq!(
-        answer.header("access-control-expose-headers"),
+        response.header("access-control-expose-headers"),
         Some("retry-after")
     );
 }
 
 #[tokio::test]
-async fn the_vectors_requests_are_answered_and_those_for_what_isnt_there_are_not() {
+async fn responses_match_the_test_vectors() {
     let host = Host::start(&settings()).await;
     let vectors = vectors();
     let mut answered = 0;
     for case in vectors["signed_requests"].as_array().unwrap() {
         let (method, path) = (text(&case["method"]), text(&case["path"]));
         let (signed, sent) = (text(&case["authorization"]), text(&case["body"]));
-        let answer = host.ask(method, path, Some(signed), sent.as_bytes()).await;
+        let response = host
+            .request(method, path, Some(signed), sent.as_bytes())
+            .await;
         if method == "GET" {
-            assert_eq!(answer.status, 200, "{}", case["name"]);
-            assert_eq!(answer.header("cache-control"), Some("no-store"));
+            assert_eq!(response.status, 200, "{}", case["name"]);
+            assert_eq!(response.header("cache-control"), Some("no-store"));
             // Signed by the host at the same time, so the same byte for byte.
             let expected = &vectors["signed_statuses"]["unknown subscription"];
-            assert_eq!(&body(&answer), expected, "{}", case["name"]);
+            assert_eq!(&body(&response), expected, "{}", case["name"]);
             answered += 1;
         } else {
-            // Paying and reminding isn't offered; the vectors' invite is none.
+            // Payments and reminders are unsupported, and the subscription is unpaid.
             let expected = match (method, path.ends_with("/carry")) {
                 ("PUT", _) => 402,
                 ("DELETE", _) => 200,
                 _ => 404,
             };
             match expected {
-                200 => assert_eq!(answer.status, 200),
-                refused => is_refused(&answer, refused),
+                200 => assert_eq!(response.status, 200),
+                refused => assert_error(&response, refused),
             }
         }
     }
@@ -204,7 +247,7 @@ async fn the_vectors_requests_are_answered_and_those_for_what_isnt_there_are_not
 }
 
 #[tokio::test]
-async fn a_subscriptions_state_is_that_of_the_vectors() {
+async fn subscription_states_match_the_test_vectors() {
     static CLOCK: AtomicU64 = AtomicU64::new(0);
     let vectors = vectors();
     let cases = vectors["lifecycle"].as_array().unwrap();
@@ -223,36 +266,39 @@ async fn a_subscriptions_state_is_that_of_the_vectors() {
             paid_until: number("paidUntil"),
             ..Subscription::new(SubscriptionId::Account(subscriber.did()), 0)
         };
-        let made = host
+        let created = host
             .store
             .write_subscription(&SubscriptionChange::new(&subscription, None))
             .await;
-        assert_eq!(made.unwrap(), Written::Now);
-        let answer = host.status(&subscriber, &subscriber, number("now")).await;
-        let payload: Value = serde_json::from_str(text(&body(&answer)["payload"])).unwrap();
+        assert_eq!(created.unwrap(), Written::Now);
+        let response = host.status(&subscriber, &subscriber, number("now")).await;
+        let payload: Value = serde_json::from_str(text(&body(&response)["payload"])).unwrap();
         assert_eq!(payload["state"], case["state"], "{}", case["name"]);
         assert_eq!(payload["paidUntil"], case["paidUntil"]);
     }
 }
 
 #[tokio::test]
-async fn a_host_describes_itself_to_any_page_and_promises_no_more_than_there_is() {
+async fn the_description_is_public_and_lists_only_supported_features() {
     let host = Host::start(&settings()).await;
     let path = "/.well-known/minca-host";
-    let answer = host.ask("GET", path, None, b"").await;
-    assert_eq!(answer.status, 200);
-    assert_eq!(answer.header("access-control-allow-origin"), Some("*"));
-    assert_eq!(answer.header("cache-control"), Some("public, max-age=300"));
+    let response = host.request("GET", path, None, b"").await;
+    assert_eq!(response.status, 200);
+    assert_eq!(response.header("access-control-allow-origin"), Some("*"));
+    assert_eq!(
+        response.header("cache-control"),
+        Some("public, max-age=300")
+    );
     let expected = json!({
         "minca": "host/1", "did": key("host").did().to_string(), "name": "Example \"hosting\"",
         "free": false, "price": "$4 a month", "terms": "https://host.example/terms",
         "peer": "/peer",
     });
-    assert_eq!(body(&answer), expected);
-    is_refused(&host.ask("POST", path, None, b"").await, 405);
+    assert_eq!(body(&response), expected);
+    assert_error(&host.request("POST", path, None, b"").await, 405);
     for path in [path, "/host/subscriptions/any", "/host"] {
-        let answer = host.ask("OPTIONS", path, None, b"").await;
-        assert_eq!(answer.status, 204);
+        let response = host.request("OPTIONS", path, None, b"").await;
+        assert_eq!(response.status, 204);
         for (name, value) in [
             ("access-control-allow-origin", "*"),
             ("access-control-allow-methods", "GET, PUT, POST, DELETE"),
@@ -262,47 +308,50 @@ async fn a_host_describes_itself_to_any_page_and_promises_no_more_than_there_is(
             ),
             ("access-control-max-age", "600"),
         ] {
-            assert_eq!(answer.header(name), Some(value), "{path}");
+            assert_eq!(response.header(name), Some(value), "{path}");
         }
     }
 }
 
 #[tokio::test]
-async fn what_the_subscription_didnt_sign_as_it_came_is_refused() {
+async fn unsigned_stale_or_altered_requests_are_rejected() {
     let host = Host::start(&settings()).await;
     let (own, other) = (key("subscription"), key("other"));
     for at in [NOW - 300, NOW + 300] {
         assert_eq!(host.status(&own, &own, at).await.status, 200);
     }
     for at in [NOW - 301, NOW + 301] {
-        is_refused(&host.status(&own, &own, at).await, 401);
+        assert_error(&host.status(&own, &own, at).await, 401);
     }
-    is_refused(&host.status(&own, &other, NOW).await, 401);
+    assert_error(&host.status(&own, &other, NOW).await, 401);
     let target = format!("/host/subscriptions/{}", own.did());
-    is_refused(&host.ask("GET", &target, None, b"").await, 401);
+    assert_error(&host.request("GET", &target, None, b"").await, 401);
     let request = Request {
         method: "GET",
         target: &target,
         body: b"{}",
     };
     let signed = request.authorize(&own, NOW);
-    let ask = async |target: &str, sent| host.ask("GET", target, Some(&signed), sent).await;
-    assert_eq!(ask(&target, b"{}".as_slice()).await.status, 200);
-    is_refused(&ask(&target, b"{ }").await, 401);
-    is_refused(&ask(&target, b"").await, 401);
-    // The same subscription, in other bytes.
+    let request = async |target: &str, sent| host.request("GET", target, Some(&signed), sent).await;
+    assert_eq!(request(&target, b"{}".as_slice()).await.status, 200);
+    assert_error(&request(&target, b"{ }").await, 401);
+    assert_error(&request(&target, b"").await, 401);
+    // A different encoding of the same subscription id.
     let spelled = target.replace(':', "%3A");
-    is_refused(&ask(&spelled, b"{}").await, 401);
-    is_refused(&ask(&format!("{target}?"), b"{}").await, 401);
-    is_refused(&ask("/host/subscriptions/did:key:zDn", b"{}").await, 404);
-    is_refused(
-        &host.ask("DELETE", &target, Some(&signed), b"{}").await,
+    assert_error(&request(&spelled, b"{}").await, 401);
+    assert_error(&request(&format!("{target}?"), b"{}").await, 401);
+    assert_error(
+        &request("/host/subscriptions/did:key:zDn", b"{}").await,
+        404,
+    );
+    assert_error(
+        &host.request("DELETE", &target, Some(&signed), b"{}").await,
         405,
     );
 }
 
 #[tokio::test]
-async fn a_body_has_an_end() {
+async fn the_body_size_is_limited() {
     let host = Host::start(&settings()).await;
     let own = key("subscription");
     let target = format!("/host/subscriptions/{}", own.did());
@@ -314,8 +363,8 @@ async fn a_body_has_an_end() {
             body: &sent,
         };
         let signed = request.authorize(&own, NOW);
-        let answer = host.ask("GET", &target, Some(&signed), &sent).await;
-        assert_eq!(answer.status, status, "{length}");
+        let response = host.request("GET", &target, Some(&signed), &sent).await;
+        assert_eq!(response.status, status, "{length}");
     }
 }
 
@@ -327,46 +376,49 @@ async fn only_the_overall_rate_limit_applies_to_valid_status_reads() {
         bad_signatures_per_minute: 2,
         ..settings()
     };
-    let has_to_wait = |answer: &HttpAnswer| {
-        is_refused(answer, 429);
-        let seconds: u64 = answer.header("retry-after").unwrap().parse().unwrap();
+    let assert_throttled = |response: &HttpAnswer| {
+        assert_error(response, 429);
+        let seconds: u64 = response.header("retry-after").unwrap().parse().unwrap();
         assert!((1..=60).contains(&seconds), "{seconds}");
     };
     let (own, other) = (key("subscription"), key("other"));
     let host = Host::start(&settings).await;
-    let get = async |host: &Host, path: &str| host.ask("GET", path, None, b"").await;
+    let get = async |host: &Host, path: &str| host.request("GET", path, None, b"").await;
     let space = format!(
         "/host/spaces/{}",
         text(&vectors()["spaces"]["public"]["id"])
     );
-    let hand_pass = async |host: &Host| host.ask("PUT", &format!("{space}/pass"), None, b"").await;
+    let submit_pass = async |host: &Host| {
+        host.request("PUT", &format!("{space}/pass"), None, b"")
+            .await
+    };
     for _ in 0..5 {
         assert_eq!(get(&host, &space).await.status, 200);
-        is_refused(&host.status(&own, &own, NOW - 301).await, 401);
+        assert_error(&host.status(&own, &own, NOW - 301).await, 401);
     }
     for _ in 0..2 {
-        is_refused(&host.status(&other, &own, NOW).await, 401);
+        assert_error(&host.status(&other, &own, NOW).await, 401);
     }
-    has_to_wait(&host.status(&other, &own, NOW).await);
-    has_to_wait(&hand_pass(&host).await);
+    assert_throttled(&host.status(&other, &own, NOW).await);
+    assert_throttled(&submit_pass(&host).await);
     // Fourteen of the twenty calls are used.
     for _ in 0..6 {
         assert_eq!(host.status(&own, &own, NOW).await.status, 200);
     }
     // The quota refills while the test runs.
-    let mut answer = host.status(&own, &own, NOW).await;
+    let mut response = host.status(&own, &own, NOW).await;
     for _ in 0..20 {
-        if answer.status == 200 {
-            answer = host.status(&own, &own, NOW).await;
+        if response.status == 200 {
+            response = host.status(&own, &own, NOW).await;
         }
     }
-    has_to_wait(&answer);
+    assert_throttled(&response);
     assert_eq!(get(&host, "/.well-known/minca-host").await.status, 200);
 
     let host = Host::start(&settings).await;
     for _ in 0..3 {
-        is_refused(&get(&host, "/host/nothing").await, 404);
+        assert_error(&get(&host, "/host/nothing").await, 404);
     }
-    has_to_wait(&hand_pass(&host).await);
+    assert_throttled(&submit_pass(&host).await);
     assert_eq!(get(&host, &space).await.status, 200);
 }

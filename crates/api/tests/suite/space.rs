@@ -1,4 +1,4 @@
-//! Spaces that pay for themselves: handing their pass, and how they stand.
+//! A space's own subscription: submitting a pass and reading the status.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
@@ -16,12 +16,12 @@ use minca_record::file_name::encode_file_name;
 use minca_record::json::{self, MESSAGE_DEPTH};
 use serde_json::{Value, json};
 use store::{
-    Holder, LostSpace, NewSpace, Reasons, Shard, SqliteStore, Store, SubscriptionChange,
-    Subscriptions, Suspended, TakeLease, Written,
+    Holder, LostSpace, NewSpace, Reasons, Shard, SqliteStore, SubscriptionChange, Subscriptions,
+    Suspended, TakeLease, Written,
 };
 
 use super::attach::{DAY, secret, status};
-use super::{Host, NOW, is_refused, key, settings, text, vectors};
+use super::{Host, NOW, assert_error, key, settings, text, vectors};
 
 /// One of the vectors' spaces.
 fn space(name: &str) -> Constitution {
@@ -29,7 +29,7 @@ fn space(name: &str) -> Constitution {
     Constitution::check(json::read(space.as_bytes(), MESSAGE_DEPTH).unwrap()).unwrap()
 }
 
-/// The vectors' private space's key of a name.
+/// A key of the vectors' private space.
 fn space_key(name: &str) -> SpaceKey {
     let key = vectors()["spaces"]["private"][name].clone();
     SpaceKey::new(base64url::decode_exact(text(&key)).unwrap())
@@ -41,22 +41,22 @@ fn pass(space: &Constitution, key: Option<&SpaceKey>) -> Vec<u8> {
 }
 
 impl Host {
-    async fn hand(&self, space: &Constitution, body: &[u8]) -> HttpAnswer {
+    async fn submit_pass(&self, space: &Constitution, body: &[u8]) -> HttpAnswer {
         let target = format!("/host/spaces/{}/pass", space.id());
-        self.ask("PUT", &target, None, body).await
+        self.request("PUT", &target, None, body).await
     }
 
-    async fn stands(&self, space: &Constitution) -> Value {
+    async fn space_status(&self, space: &Constitution) -> Value {
         let target = format!("/host/spaces/{}", space.id());
-        status(&self.ask("GET", &target, None, b"").await)
+        status(&self.request("GET", &target, None, b"").await)
     }
 
-    /// Has a space's own subscription be paid until then, as its operator says.
+    /// Sets the end of the paid period, as an operator would.
     async fn pay(&self, space: &Constitution, until: u64) {
         let id = SubscriptionId::Space(space.id());
-        let had = self.store.subscription(&id).await.unwrap();
-        let replaces = had.as_ref().map(|had| had.revision);
-        let mut paid = had.unwrap_or_else(|| Subscription::new(id, NOW));
+        let current = self.store.subscription(&id).await.unwrap();
+        let replaces = current.as_ref().map(|current| current.revision);
+        let mut paid = current.unwrap_or_else(|| Subscription::new(id, NOW));
         paid.paid_until = until;
         paid.revision += 1;
         let change = SubscriptionChange::new(&paid, replaces);
@@ -75,68 +75,71 @@ async fn a_space_is_carried_by_its_own_pass_once_it_is_paid() {
     let host = Host::start(&settings()).await;
     let club = space("private");
     let (first, later) = (space_key("key"), space_key("later_key"));
-    let unknown = host.stands(&club).await;
+    let unknown = host.space_status(&club).await;
     assert_eq!(
         (&unknown["state"], &unknown["carrying"]),
         (&json!("none"), &json!(false))
     );
-    is_refused(&host.hand(&club, &pass(&club, Some(&first))).await, 402);
+    assert_error(
+        &host.submit_pass(&club, &pass(&club, Some(&first))).await,
+        402,
+    );
     assert!(!host.is_held(&club).await);
 
     host.pay(&club, NOW - DAY).await;
-    assert_eq!(host.stands(&club).await["state"], "grace");
+    assert_eq!(host.space_status(&club).await["state"], "grace");
     // Clients send their current key. The host goes by the history, which it does not have yet.
-    let said = status(&host.hand(&club, &pass(&club, Some(&later))).await);
+    let payload = status(&host.submit_pass(&club, &pass(&club, Some(&later))).await);
     let read_key = |key: &SpaceKey| json!(key.read_key().did().to_string());
-    assert_eq!(said["subscription"], format!("space:{}", club.id()));
+    assert_eq!(payload["subscription"], format!("space:{}", club.id()));
     assert_eq!(
-        (&said["carrying"], &said["spaces"]),
+        (&payload["carrying"], &payload["spaces"]),
         (&json!(true), &json!(1))
     );
-    assert_eq!(said["readKey"], read_key(&first));
+    assert_eq!(payload["readKey"], read_key(&first));
     assert!(host.is_held(&club).await);
 
-    // Before it is answered the bucket has it, sealed.
+    // The encrypted backup precedes the response.
     let id = SubscriptionId::Space(club.id());
-    let kept = host.store.subscription(&id).await.unwrap();
+    let row = host.store.subscription(&id).await.unwrap();
     let name = document_name(&id);
     let names = name.split('/').map(encode_file_name);
     let file = names.fold(host.folder.path().join("bucket"), |at, name| at.join(name));
     let document = std::fs::read(file).unwrap();
-    assert_eq!(read(&name, &document, &secret()).ok(), kept);
+    assert_eq!(read(&name, &document, &secret()).ok(), row);
     let seed = base64url::encode(&later.read_seed());
     assert!(!String::from_utf8(document).unwrap().contains(&seed));
 
     // Another pass changes nothing.
-    let said = status(&host.hand(&club, &pass(&club, Some(&first))).await);
-    assert_eq!(said["readKey"], read_key(&first));
-    assert_eq!(host.store.subscription(&id).await.unwrap(), kept);
+    let payload = status(&host.submit_pass(&club, &pass(&club, Some(&first))).await);
+    assert_eq!(payload["readKey"], read_key(&first));
+    assert_eq!(host.store.subscription(&id).await.unwrap(), row);
 }
 
 #[tokio::test]
-async fn what_is_no_pass_for_the_space_is_refused_and_leaves_nothing_behind() {
+async fn a_rejected_pass_creates_no_subscription() {
     let host = Host::with(&settings(), Policy::free(None), || NOW).await;
     let (club, private) = (space("public"), space("private"));
     let others = pass(&private, Some(&space_key("key")));
     for bad in [&b"{}"[..], b"not JSON", &others] {
-        is_refused(&host.hand(&club, bad).await, 400);
+        assert_error(&host.submit_pass(&club, bad).await, 400);
     }
-    let whom = Suspended::Space(club.id());
-    host.store.suspend(&whom, true).await.unwrap();
-    is_refused(&host.hand(&club, &pass(&club, None)).await, 403);
-    assert_eq!(host.stands(&club).await["state"], "none");
-    host.store.suspend(&whom, false).await.unwrap();
+    let target = Suspended::Space(club.id());
+    host.store.suspend(&target, true).await.unwrap();
+    assert_error(&host.submit_pass(&club, &pass(&club, None)).await, 403);
+    assert_eq!(host.space_status(&club).await["state"], "none");
+    host.store.suspend(&target, false).await.unwrap();
 
-    // A lawful constitution can be long.
+    // A valid constitution can be large.
     let mut long = pass(&club, None);
     long.resize(1 << 20, b' ');
-    let made = status(&host.hand(&club, &long).await);
+    let created = status(&host.submit_pass(&club, &long).await);
     assert_eq!(
-        (&made["state"], &made["carrying"]),
+        (&created["state"], &created["carrying"]),
         (&json!("active"), &json!(true))
     );
     long.push(b' ');
-    is_refused(&host.hand(&club, &long).await, 413);
+    assert_error(&host.submit_pass(&club, &long).await, 413);
 
     let about = |about: &str| format!("/host/spaces/{}{about}", club.id());
     for (method, target, expected) in [
@@ -145,16 +148,16 @@ async fn what_is_no_pass_for_the_space_is_refused_and_leaves_nothing_behind() {
         ("DELETE", about("/pass"), 405),
         ("GET", "/host/spaces/any".to_owned(), 404),
     ] {
-        is_refused(&host.ask(method, &target, None, b"{}").await, expected);
+        assert_error(&host.request(method, &target, None, b"{}").await, expected);
     }
     let for_named = Policy::free(Some([key("account").did()].into()));
     let host = Host::with(&settings(), for_named, || NOW).await;
-    is_refused(&host.hand(&club, &pass(&club, None)).await, 403);
-    assert_eq!(host.stands(&club).await["state"], "none");
+    assert_error(&host.submit_pass(&club, &pass(&club, None)).await, 403);
+    assert_eq!(host.space_status(&club).await["state"], "none");
 }
 
 #[tokio::test]
-async fn it_lapses_and_is_swept_like_an_accounts() {
+async fn a_lapsed_space_subscription_is_swept() {
     static CLOCK: AtomicU64 = AtomicU64::new(0);
     let now = std::time::SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap().as_secs();
@@ -163,30 +166,30 @@ async fn it_lapses_and_is_swept_like_an_accounts() {
     let host = Host::with(&settings(), Policy::paid(), clock).await;
     let club = space("public");
     host.pay(&club, now - 30 * DAY + 60).await;
-    let said = status(&host.hand(&club, &pass(&club, None)).await);
+    let payload = status(&host.submit_pass(&club, &pass(&club, None)).await);
     assert_eq!(
-        (&said["state"], &said["carrying"]),
+        (&payload["state"], &payload["carrying"]),
         (&json!("grace"), &json!(true))
     );
     assert_eq!(host.service.sweep().await.unwrap().forgotten, 0);
     assert!(host.is_held(&club).await);
     host.pay(&club, now - 30 * DAY - 1).await;
-    let lapsed = host.stands(&club).await;
+    let lapsed = host.space_status(&club).await;
     assert_eq!(
         (&lapsed["state"], &lapsed["carrying"]),
         (&json!("lapsed"), &json!(false))
     );
     assert_eq!(host.service.sweep().await.unwrap().forgotten, 1);
     assert!(!host.is_held(&club).await);
-    assert_eq!(host.stands(&club).await["state"], "none");
+    assert_eq!(host.space_status(&club).await["state"], "none");
 }
 
 #[tokio::test]
-async fn a_new_database_learns_of_it_from_the_bucket() {
+async fn a_space_subscription_is_restored_from_the_bucket() {
     let host = Host::with(&settings(), Policy::free(None), || NOW).await;
     let club = space("private");
     let key = space_key("key");
-    status(&host.hand(&club, &pass(&club, Some(&key))).await);
+    status(&host.submit_pass(&club, &pass(&club, Some(&key))).await);
     let folder = tempfile::tempdir().unwrap();
     let new = SqliteStore::open(folder.path()).await.unwrap();
     let restored = restore(&new, &host.bucket().await, &secret(), NOW).await;
@@ -203,7 +206,7 @@ async fn a_restored_space_survives_an_unreadable_document_or_pass() {
     let clock = || UNIX_EPOCH.elapsed().unwrap().as_secs();
     let host = Host::with(&settings(), Policy::free(None), clock).await;
     // Only this test's sweeps run.
-    host.service.stop().await;
+    host.jobs.stop().await;
     let (club, current) = (space("private"), space_key("later_key").read_key().did());
     let lost = LostSpace {
         space: NewSpace {
@@ -233,5 +236,8 @@ async fn a_restored_space_survives_an_unreadable_document_or_pass() {
         assert!(host.service.sweep().await.unwrap().ran);
         assert!(host.is_held(&club).await);
     }
-    assert_eq!(host.stands(&club).await["readKey"], current.to_string());
+    assert_eq!(
+        host.space_status(&club).await["readKey"],
+        current.to_string()
+    );
 }

@@ -10,7 +10,7 @@ use hosting::status::Status;
 use hosting::subscription::{
     Carry, INVOICE_SECONDS, Invoice, JsonText, State, Subscription, SubscriptionId,
 };
-use hosting::sweep::{MAX_CLOCK_DIFFERENCE_SECONDS, NEVER_PAID_SECONDS, Overdue, Reading, Sweep};
+use hosting::sweep::{MAX_CLOCK_DIFFERENCE_SECONDS, NEVER_PAID_SECONDS, Overdue, Sweep};
 use minca_record::json::Value;
 use proptest::prelude::*;
 
@@ -70,19 +70,6 @@ fn what_was_free_counts_as_paid_until_the_host_began_to_charge() {
     assert_eq!(Overdue::at(&policy, last), None);
     assert!(Overdue::at(&policy, last + 1).is_some());
     assert_eq!(Sweep::of(&old, &policy, last + 1), Sweep::Forget);
-}
-
-#[test]
-fn nothing_ends_while_much_is_unknown_and_nobody_keeps_it_so() {
-    let mut reading = Reading::default();
-    assert!(reading.is_done(true, true, NOW));
-    assert!(!reading.is_done(false, false, NOW + 9_999));
-    // However long that takes, passes are read after it.
-    assert!(!reading.is_done(true, false, NOW + 10_000));
-    assert!(!reading.is_done(true, false, NOW + 13_599));
-    assert!(reading.is_done(true, false, NOW + 13_600));
-    assert!(reading.is_done(true, true, NOW + 13_601));
-    assert!(!reading.is_done(true, false, NOW + 20_000));
 }
 
 #[test]

@@ -15,8 +15,6 @@ pub enum Topic {
     Cluster,
     /// Shard owners have control changes to apply.
     Control,
-    /// A shard owner has applied control changes.
-    ControlApplied,
     /// A flush was requested, or bucket maintenance was paused or resumed.
     Maintenance,
     /// A subscription changed.
@@ -33,7 +31,6 @@ impl Topic {
         match self {
             Topic::Cluster => "cluster",
             Topic::Control => "control",
-            Topic::ControlApplied => "control_applied",
             Topic::Maintenance => "maintenance",
             Topic::Subscriptions => "subscriptions",
             Topic::SubscriptionsBackedUp => "subscriptions_backed_up",

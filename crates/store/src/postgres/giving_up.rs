@@ -2,12 +2,12 @@
 
 use minca_record::content_id::ContentId;
 
+use super::PostgresStore;
 use super::error::failed;
-use super::holding::{lock, lock_reasons, settle};
+use super::holding::{lock, settle};
 use super::lease::{begin_for_space, to_number};
 use super::pool::Pool;
 use super::read::digests;
-use super::transaction::Transaction;
 use crate::codec::{id, to_integer, to_limit};
 use crate::reasons::{self, HeldRow, WhyRow, why_held};
 use crate::{HeldAs, Lease, Shard, StoreError, WhyHeld};
@@ -142,12 +142,11 @@ const UNEXPLAINED: &str = "SELECT id FROM spaces
     ORDER BY space LIMIT $1";
 
 pub(super) async fn give_up_unexplained(
-    pool: &Pool,
-    shards: u32,
+    store: &PostgresStore,
     delete_at: u64,
     limit: usize,
 ) -> Result<u64, StoreError> {
-    let mut transaction = Transaction::begin(pool, &lock_reasons()).await?;
+    let mut transaction = store.begin_hosting().await?;
     let found: Vec<Vec<u8>> = sqlx::query_scalar(UNEXPLAINED)
         .bind(to_limit(limit))
         .fetch_all(&mut *transaction)
@@ -165,7 +164,7 @@ pub(super) async fn give_up_unexplained(
     .execute(&mut *transaction)
     .await
     .map_err(failed)?;
-    settle(&mut transaction, shards, &found, &locked).await?;
+    settle(&mut transaction, store.shards, &found, &locked).await?;
     transaction.commit().await?;
     Ok(given_up.rows_affected())
 }

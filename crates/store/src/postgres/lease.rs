@@ -154,3 +154,11 @@ pub(super) async fn begin_for_space<'pool>(
     transaction.roll_back().await?;
     Err(refused)
 }
+
+/// The shard that a space is in, of so many. The id is a hash already.
+pub(super) fn shard_of(space: &ContentId, shards: u32) -> Shard {
+    let [a, b, c, d, e, f, g, h, ..] = *space.digest();
+    let number = u64::from_be_bytes([a, b, c, d, e, f, g, h]) % u64::from(shards.max(1));
+    // Less than a u32.
+    Shard(u32::try_from(number).unwrap_or_default())
+}

@@ -22,6 +22,7 @@ mod giving_up;
 mod holding;
 mod lease;
 mod listing;
+mod maintenance;
 mod migrate;
 mod narrowing;
 mod notifications;
@@ -30,6 +31,7 @@ mod options;
 mod passes;
 mod pool;
 mod proving;
+mod rate_limits;
 mod read;
 mod reader;
 mod reasons;
@@ -44,6 +46,7 @@ mod subscriptions;
 mod suspending;
 mod transaction;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -69,17 +72,21 @@ pub use open::OpenError;
 pub use options::{PostgresOptions, RESERVED_CONNECTIONS};
 pub use reader::PostgresReader;
 
+use lease::shard_of;
 use pool::Pool;
 
 /// Where entries live: a Postgres database, which several processes may have open.
+#[derive(Clone)]
 pub struct PostgresStore {
-    pool: Pool,
-    notifications: notifications::Notifications,
+    pool: Arc<Pool>,
+    notifications: Arc<notifications::Notifications>,
     /// No step takes longer.
     longest_step: Duration,
     /// Into how many shards the database is divided, for good.
     shards: u32,
-    maintenance: std::sync::Arc<tokio::sync::RwLock<()>>,
+    maintenance: Arc<tokio::sync::RwLock<()>>,
+    /// Set in the handle of the leader's jobs.
+    leader: Option<crate::LeaderLease>,
 }
 
 impl PostgresStore {
@@ -93,14 +100,6 @@ impl PostgresStore {
         let answer = answer.unwrap_or_else(|_| Err(unavailable(error::NO_ANSWER)));
         answer.inspect_err(|error| self.pool.evict_if_demoted(error))
     }
-}
-
-/// The shard that a space is in, of so many. The id is a hash already.
-fn shard_of(space: &ContentId, shards: u32) -> Shard {
-    let [a, b, c, d, e, f, g, h, ..] = *space.digest();
-    let number = u64::from_be_bytes([a, b, c, d, e, f, g, h]) % u64::from(shards.max(1));
-    // Less than a u32.
-    Shard(u32::try_from(number).unwrap_or_default())
 }
 
 #[async_trait]

@@ -90,11 +90,12 @@ impl PostgresStore {
         let looked = timeout(options.longest_step(), looking).await;
         let shards = looked.map_err(|_| OpenError::NotReady(NO_ANSWER.to_owned()))??;
         Ok(PostgresStore {
-            pool: Pool::new(options),
-            notifications: Notifications::new(options),
+            pool: Pool::new(options).into(),
+            notifications: Notifications::new(options).into(),
             longest_step: options.longest_step(),
             shards,
             maintenance: Default::default(),
+            leader: None,
         })
     }
 }

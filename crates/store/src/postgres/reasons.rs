@@ -77,15 +77,8 @@ impl Reasons for PostgresStore {
         frozen: &[ContentId],
         fullness: Fullness,
     ) -> Result<(), StoreError> {
-        self.within(room::write(
-            &self.pool,
-            self.shards,
-            carry_space,
-            waiting,
-            frozen,
-            fullness,
-        ))
-        .await
+        self.within(room::write(self, carry_space, waiting, frozen, fullness))
+            .await
     }
 
     async fn track_full(
@@ -167,13 +160,8 @@ impl Reasons for PostgresStore {
     }
 
     async fn give_up_unexplained(&self, delete_at: u64, limit: usize) -> Result<u64, StoreError> {
-        self.within(giving_up::give_up_unexplained(
-            &self.pool,
-            self.shards,
-            delete_at,
-            limit,
-        ))
-        .await
+        self.within(giving_up::give_up_unexplained(self, delete_at, limit))
+            .await
     }
 
     async fn suspend(&self, whom: &Suspended, is_suspended: bool) -> Result<bool, StoreError> {

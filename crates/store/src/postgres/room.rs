@@ -4,11 +4,11 @@ use hosting::room::{Fullness, PassedSpace};
 use minca_record::content_id::ContentId;
 use sqlx::Row;
 
+use super::PostgresStore;
 use super::error::failed;
-use super::holding::{lock, lock_carry_spaces, lock_reasons, settle};
+use super::holding::{lock, lock_carry_spaces, settle};
 use super::pool::Pool;
 use super::read::digests;
-use super::transaction::Transaction;
 use crate::codec::{count, id, to_integer, to_limit};
 use crate::holding::by_number;
 use crate::{RoomTaken, StoreError, reasons};
@@ -202,14 +202,13 @@ const WRITE: &str = "WITH carry_space AS (
         AND ((waits AND space <> ALL ($2::bytea[])) OR freezes <> (space = ANY ($3::bytea[])))";
 
 pub(super) async fn write(
-    pool: &Pool,
-    shards: u32,
+    store: &PostgresStore,
     carry: &ContentId,
     waiting: &[ContentId],
     frozen: &[ContentId],
     fullness: Fullness,
 ) -> Result<(), StoreError> {
-    let mut transaction = Transaction::begin(pool, &lock_reasons()).await?;
+    let mut transaction = store.begin_hosting().await?;
     lock_carry_spaces(&mut transaction, std::slice::from_ref(carry)).await?;
     let changed: Vec<Vec<u8>> = sqlx::query_scalar(TO_CHANGE)
         .bind(carry.digest().as_slice())
@@ -230,6 +229,6 @@ pub(super) async fn write(
         .execute(&mut *transaction)
         .await
         .map_err(failed)?;
-    settle(&mut transaction, shards, &changed, &locked).await?;
+    settle(&mut transaction, store.shards, &changed, &locked).await?;
     transaction.commit().await
 }

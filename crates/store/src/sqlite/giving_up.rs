@@ -4,10 +4,11 @@ use minca_record::content_id::ContentId;
 use sqlx::SqlitePool;
 
 use super::SHARD;
+use super::SqliteStore;
 use super::arrays::ids_json;
 use super::error::failed;
 use super::holding::settle;
-use super::lease::{begin, begin_for_space};
+use super::lease::begin_for_space;
 use crate::codec::{id, to_integer, to_limit};
 use crate::reasons::{self, HeldRow, WhyRow, why_held};
 use crate::{HeldAs, Lease, Shard, StoreError, WhyHeld};
@@ -136,11 +137,11 @@ pub(super) const GIVE_UP: &str = "UPDATE spaces
     RETURNING id";
 
 pub(super) async fn give_up_unexplained(
-    writer: &SqlitePool,
+    store: &SqliteStore,
     delete_at: u64,
     limit: usize,
 ) -> Result<u64, StoreError> {
-    let mut transaction = begin(writer).await?;
+    let mut transaction = store.begin_hosting().await?;
     let given_up: Vec<Vec<u8>> = sqlx::query_scalar(GIVE_UP)
         .bind(to_integer(delete_at))
         .bind(to_limit(limit))

@@ -22,12 +22,14 @@ mod giving_up;
 mod holding;
 mod lease;
 mod listing;
+mod maintenance;
 mod narrowing;
 mod open;
 mod passes;
 #[cfg(test)]
 mod plans;
 mod proving;
+mod rate_limits;
 mod read;
 mod reader;
 mod reasons;
@@ -43,6 +45,7 @@ mod subscriptions;
 mod suspending;
 
 use std::fs::File;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -69,6 +72,7 @@ pub use reader::SqliteReader;
 const SHARD: Shard = Shard(0);
 
 /// Where entries live: a SQLite file in a data folder.
+#[derive(Clone)]
 pub struct SqliteStore {
     /// One connection.
     writer: SqlitePool,
@@ -77,10 +81,12 @@ pub struct SqliteStore {
     readers: SqlitePool,
     /// Locked for as long as the store exists, so that no second one opens the folder. `None` of who only
     /// reads beside that one.
-    lock: Option<File>,
-    detector: RollbackDetector,
+    lock: Option<Arc<File>>,
+    detector: Arc<RollbackDetector>,
     notifier: Notifier,
-    maintenance: std::sync::Arc<tokio::sync::RwLock<()>>,
+    maintenance: Arc<tokio::sync::RwLock<()>>,
+    /// Set in the handle of the leader's jobs.
+    leader: Option<crate::LeaderLease>,
 }
 
 #[async_trait]
@@ -511,7 +517,7 @@ impl Store for SqliteStore {
         self.remover.close().await;
         self.writer.close().await;
         // The folder is free from here on, even while somebody still holds the store.
-        if let Some(Err(error)) = self.lock.as_ref().map(File::unlock) {
+        if let Some(Err(error)) = self.lock.as_deref().map(File::unlock) {
             tracing::warn!(kind = %error.kind(), "the data folder's lock could not be given back before the process ends");
         }
     }

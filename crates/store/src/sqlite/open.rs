@@ -117,10 +117,11 @@ impl SqliteStore {
             writer,
             remover,
             readers: readers.await.map_err(failed)?,
-            lock: Some(lock),
+            lock: Some(lock.into()),
             detector: Default::default(),
             notifier: Default::default(),
             maintenance: Default::default(),
+            leader: None,
         })
     }
 }

@@ -68,6 +68,7 @@ impl SqliteReader {
             detector: Default::default(),
             notifier: Default::default(),
             maintenance: Default::default(),
+            leader: None,
         };
         Ok(SqliteReader { store })
     }

@@ -76,7 +76,7 @@ impl Reasons for SqliteStore {
         frozen: &[ContentId],
         fullness: Fullness,
     ) -> Result<(), StoreError> {
-        room::write(&self.writer, carry_space, waiting, frozen, fullness).await
+        room::write(self, carry_space, waiting, frozen, fullness).await
     }
 
     async fn track_full(
@@ -152,7 +152,7 @@ impl Reasons for SqliteStore {
     }
 
     async fn give_up_unexplained(&self, delete_at: u64, limit: usize) -> Result<u64, StoreError> {
-        giving_up::give_up_unexplained(&self.writer, delete_at, limit).await
+        giving_up::give_up_unexplained(self, delete_at, limit).await
     }
 
     async fn suspend(&self, whom: &Suspended, is_suspended: bool) -> Result<bool, StoreError> {

@@ -4,10 +4,10 @@ use hosting::room::{Fullness, PassedSpace};
 use minca_record::content_id::ContentId;
 use sqlx::{Row, SqlitePool};
 
+use super::SqliteStore;
 use super::arrays::{blobs_json, ids_json};
 use super::error::failed;
 use super::holding::settle;
-use super::lease::begin;
 use crate::codec::{count, id, to_integer, to_limit};
 use crate::holding::by_number;
 use crate::{RoomTaken, StoreError, reasons};
@@ -193,14 +193,14 @@ pub(super) const WRITE: &str = "UPDATE passes SET
     RETURNING space";
 
 pub(super) async fn write(
-    writer: &SqlitePool,
+    store: &SqliteStore,
     carry: &ContentId,
     waiting: &[ContentId],
     frozen: &[ContentId],
     fullness: Fullness,
 ) -> Result<(), StoreError> {
     let carry = carry.digest().as_slice();
-    let mut transaction = begin(writer).await?;
+    let mut transaction = store.begin_hosting().await?;
     let refilled: Option<Vec<u8>> = sqlx::query_scalar(WRITE_FULLNESS)
         .bind(carry)
         .bind(by_number(fullness))

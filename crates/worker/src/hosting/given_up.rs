@@ -1,19 +1,16 @@
 //! Having deleted what was given up long enough ago (08 §16).
 
 use minca_record::content_id::ContentId;
-use store::{Lease, StoreError};
+use store::{Lease, StoreError, are_references_known};
 
 use super::Carrying;
 
 /// The time by which it is told what is given up; `None` where nobody can tell yet what is asked for.
 async fn time_to_give_up(carrying: &Carrying) -> Result<Option<u64>, StoreError> {
     let store = &carrying.hosting.store;
-    let is_restored = carrying.read(store.is_restored()).await?;
-    let knows_all = carrying.read(store.knows_all_reasons()).await?;
     let now = carrying.retention.read().await?.trusted();
-    Ok(carrying
-        .is_all_read(is_restored, knows_all, now)
-        .then_some(now))
+    let are_known = carrying.read(are_references_known(&**store, now)).await?;
+    Ok(are_known.then_some(now))
 }
 
 /// Begins to delete spaces of a shard that nobody asks for any more, at most `limit`, and says how

@@ -13,13 +13,12 @@ mod reader;
 mod room;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use backon::Retryable;
 use engine::rows::{Batch, VersionRow};
 use hosting::names::PASSES;
 use hosting::policy::Policy;
-use hosting::sweep::Reading;
 use minca_record::content_id::ContentId;
 use minca_record::required::is_access_collection;
 use store::{HostingStore, Lease, RetentionClock, Shard, StepKind, StoreError, room_left};
@@ -46,7 +45,6 @@ pub(crate) struct Carrying {
     hosting: Hosting,
     log: Arc<StoreLog>,
     retention: Arc<RetentionClock>,
-    reading: Mutex<Reading>,
     locks: CarryLocks,
 }
 
@@ -60,7 +58,6 @@ impl Carrying {
             hosting,
             log,
             retention,
-            reading: Mutex::default(),
             locks: CarryLocks::new(),
         }
     }
@@ -94,12 +91,6 @@ impl Carrying {
             // One space's passes can fill a page, and must not hide the other spaces.
             rows *= 8;
         }
-    }
-
-    /// Whether enough is known of who asks for what to delete anything ([`Reading::is_done`]).
-    fn is_all_read(&self, is_restored: bool, knows_all: bool, now: u64) -> bool {
-        let mut reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
-        reading.is_done(is_restored, knows_all, now)
     }
 
     /// Takes a step of the store, of which the log hears like of all others.

@@ -2,6 +2,7 @@
 
 use hosting::subscription::{Subscription, SubscriptionId};
 
+use super::super::PostgresStore;
 use super::super::error::failed;
 use super::super::pool::Pool;
 use crate::StoreError;
@@ -32,22 +33,21 @@ pub(super) async fn to_document(
 }
 
 pub(super) async fn mark_documented(
-    pool: &Pool,
+    store: &PostgresStore,
     id: &SubscriptionId,
     revision: u64,
 ) -> Result<(), StoreError> {
-    let mut connection = pool.get().await?;
+    let mut transaction = store.begin_hosting().await?;
     sqlx::query(
         "UPDATE subscriptions SET documented = $2
          WHERE id = $1 AND documented IS DISTINCT FROM $2",
     )
     .bind(id.to_string())
     .bind(to_integer(revision))
-    .execute(&mut *connection)
+    .execute(&mut *transaction)
     .await
     .map_err(failed)?;
-    connection.done();
-    Ok(())
+    transaction.commit().await
 }
 
 pub(super) async fn is_documented(
@@ -86,17 +86,16 @@ pub(super) async fn documents_to_delete(
 }
 
 pub(super) async fn mark_document_deleted(
-    pool: &Pool,
+    store: &PostgresStore,
     id: &SubscriptionId,
     revision: u64,
 ) -> Result<(), StoreError> {
-    let mut connection = pool.get().await?;
+    let mut transaction = store.begin_hosting().await?;
     sqlx::query("DELETE FROM forgotten_subscriptions WHERE id = $1 AND revision <= $2")
         .bind(id.to_string())
         .bind(to_integer(revision))
-        .execute(&mut *connection)
+        .execute(&mut *transaction)
         .await
         .map_err(failed)?;
-    connection.done();
-    Ok(())
+    transaction.commit().await
 }

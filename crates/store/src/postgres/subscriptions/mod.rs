@@ -47,8 +47,7 @@ impl Subscriptions for PostgresStore {
         &self,
         change: &SubscriptionChange<'_>,
     ) -> Result<Written, StoreError> {
-        self.within(writing::write(&self.pool, self.shards, change))
-            .await
+        self.within(writing::write(self, change)).await
     }
 
     async fn accept_request(&self, request: &AcceptedRequest) -> Result<(), StoreError> {
@@ -80,7 +79,7 @@ impl Subscriptions for PostgresStore {
     }
 
     async fn mark_documented(&self, id: &SubscriptionId, revision: u64) -> Result<(), StoreError> {
-        self.within(documents::mark_documented(&self.pool, id, revision))
+        self.within(documents::mark_documented(self, id, revision))
             .await
     }
 
@@ -95,14 +94,8 @@ impl Subscriptions for PostgresStore {
         revision: u64,
         delete_at: u64,
     ) -> Result<bool, StoreError> {
-        self.within(writing::forget(
-            &self.pool,
-            self.shards,
-            id,
-            revision,
-            delete_at,
-        ))
-        .await
+        self.within(writing::forget(self, id, revision, delete_at))
+            .await
     }
 
     async fn subscriptions(
@@ -134,7 +127,7 @@ impl Subscriptions for PostgresStore {
         id: &SubscriptionId,
         revision: u64,
     ) -> Result<(), StoreError> {
-        self.within(documents::mark_document_deleted(&self.pool, id, revision))
+        self.within(documents::mark_document_deleted(self, id, revision))
             .await
     }
 

@@ -6,10 +6,11 @@ use sqlx::postgres::PgArguments;
 use sqlx::query::Query;
 use sqlx::{PgConnection, Postgres};
 
+use super::super::PostgresStore;
 use super::super::attaching::{asked_by, attach, detach};
 use super::super::control::tag_detached;
 use super::super::error::failed;
-use super::super::holding::{lock, lock_all_reasons, lock_carry_spaces, lock_reasons};
+use super::super::holding::{lock, lock_all_reasons, lock_carry_spaces};
 use super::super::pool::Pool;
 use super::super::requests;
 use super::super::transaction::Transaction;
@@ -37,12 +38,11 @@ const REPLACE: &str = "UPDATE subscriptions
     WHERE id = $1 AND revision = $9 AND revision < $4";
 
 pub(super) async fn write(
-    pool: &Pool,
-    shards: u32,
+    store: &PostgresStore,
     change: &SubscriptionChange<'_>,
 ) -> Result<Written, StoreError> {
     let columns = Columns::of(change.subscription)?;
-    let mut transaction = Transaction::begin(pool, &lock_reasons()).await?;
+    let mut transaction = store.begin_hosting().await?;
     let is_new = match change.request {
         Some(request) => requests::remember(&mut transaction, request).await?,
         None => true,
@@ -82,7 +82,7 @@ pub(super) async fn write(
         let subscription = change.subscription;
         attach(
             &mut transaction,
-            shards,
+            store.shards,
             subscription,
             change.asked,
             change.is_from_bucket,
@@ -92,7 +92,15 @@ pub(super) async fn write(
     }
     if let Some(carry) = detached.filter(|_| !asked.is_empty()) {
         let delete_at = change.delete_at;
-        detach(&mut transaction, shards, &carry, &asked, delete_at, &locked).await?;
+        detach(
+            &mut transaction,
+            store.shards,
+            &carry,
+            &asked,
+            delete_at,
+            &locked,
+        )
+        .await?;
         tag_detached(&mut transaction, &asked, &change.subscription.id).await?;
     }
     transaction.commit().await?;
@@ -139,13 +147,12 @@ fn bound(statement: &'static str, columns: Columns) -> Query<'static, Postgres, 
 }
 
 pub(super) async fn forget(
-    pool: &Pool,
-    shards: u32,
+    store: &PostgresStore,
     id: &SubscriptionId,
     revision: u64,
     delete_at: u64,
 ) -> Result<bool, StoreError> {
-    let mut transaction = Transaction::begin(pool, &lock_reasons()).await?;
+    let mut transaction = store.begin_hosting().await?;
     let forgotten: Option<Option<Vec<u8>>> = sqlx::query_scalar(
         "WITH forgotten AS (
              DELETE FROM subscriptions WHERE id = $1 AND revision = $2 RETURNING id, revision, carry
@@ -169,7 +176,15 @@ pub(super) async fn forget(
         let asked = asked_by(&mut transaction, &carry, id).await?;
         let locked = lock(&mut transaction, &asked).await?;
         if !asked.is_empty() {
-            detach(&mut transaction, shards, &carry, &asked, delete_at, &locked).await?;
+            detach(
+                &mut transaction,
+                store.shards,
+                &carry,
+                &asked,
+                delete_at,
+                &locked,
+            )
+            .await?;
         }
     }
     transaction.commit().await?;

@@ -58,7 +58,7 @@ impl Subscriptions for SqliteStore {
         &self,
         change: &SubscriptionChange<'_>,
     ) -> Result<Written, StoreError> {
-        writing::write(&self.writer, change).await
+        writing::write(self, change).await
     }
 
     async fn accept_request(&self, request: &AcceptedRequest) -> Result<(), StoreError> {
@@ -108,16 +108,17 @@ impl Subscriptions for SqliteStore {
     }
 
     async fn mark_documented(&self, id: &SubscriptionId, revision: u64) -> Result<(), StoreError> {
+        let mut transaction = self.begin_hosting().await?;
         sqlx::query(
             "UPDATE subscriptions SET documented = ?2
              WHERE id = ?1 AND documented IS NOT ?2",
         )
         .bind(id.to_string())
         .bind(to_integer(revision))
-        .execute(&self.writer)
+        .execute(&mut *transaction)
         .await
         .map_err(failed)?;
-        Ok(())
+        transaction.commit().await.map_err(failed)
     }
 
     async fn is_documented(&self, id: &SubscriptionId, revision: u64) -> Result<bool, StoreError> {
@@ -137,7 +138,7 @@ impl Subscriptions for SqliteStore {
         revision: u64,
         delete_at: u64,
     ) -> Result<bool, StoreError> {
-        writing::forget(&self.writer, id, revision, delete_at).await
+        writing::forget(self, id, revision, delete_at).await
     }
 
     async fn subscriptions(
@@ -181,13 +182,14 @@ impl Subscriptions for SqliteStore {
         id: &SubscriptionId,
         revision: u64,
     ) -> Result<(), StoreError> {
+        let mut transaction = self.begin_hosting().await?;
         sqlx::query("DELETE FROM forgotten_subscriptions WHERE id = ?1 AND revision <= ?2")
             .bind(id.to_string())
             .bind(to_integer(revision))
-            .execute(&self.writer)
+            .execute(&mut *transaction)
             .await
             .map_err(failed)?;
-        Ok(())
+        transaction.commit().await.map_err(failed)
     }
 
     async fn note_terms(&self, is_free: bool, now: u64) -> Result<u64, StoreError> {

@@ -6,6 +6,7 @@ use sqlx::query::Query;
 use sqlx::sqlite::SqliteArguments;
 use sqlx::{Sqlite, SqliteConnection, SqlitePool};
 
+use super::super::SqliteStore;
 use super::super::attaching::{attach, detach};
 use super::super::error::failed;
 use super::super::lease::begin;
@@ -34,11 +35,11 @@ pub(in crate::sqlite) const REPLACE: &str = "UPDATE subscriptions
     WHERE id = ?1 AND revision = ?9 AND revision < ?4";
 
 pub(super) async fn write(
-    writer: &SqlitePool,
+    store: &SqliteStore,
     change: &SubscriptionChange<'_>,
 ) -> Result<Written, StoreError> {
     let columns = Columns::of(change.subscription)?;
-    let mut transaction = begin(writer).await?;
+    let mut transaction = store.begin_hosting().await?;
     let is_new = match change.request {
         Some(request) => requests::remember(&mut transaction, request).await?,
         None => true,
@@ -58,12 +59,12 @@ pub(super) async fn write(
 }
 
 pub(super) async fn forget(
-    writer: &SqlitePool,
+    store: &SqliteStore,
     id: &SubscriptionId,
     revision: u64,
     delete_at: u64,
 ) -> Result<bool, StoreError> {
-    let mut transaction = begin(writer).await?;
+    let mut transaction = store.begin_hosting().await?;
     let forgotten: Option<Option<Vec<u8>>> = sqlx::query_scalar(
         "DELETE FROM subscriptions WHERE id = ?1 AND revision = ?2 RETURNING carry",
     )

@@ -38,6 +38,8 @@ pub(crate) async fn what_was_held_is_held_on_until_all_reasons_are_known(store: 
     for number in [1, 6, 7, 8] {
         assert!(!store.knows_all_reasons().await.unwrap());
         assert!(!store.is_restored().await.unwrap());
+        let now = u64::from(number) * 10_000;
+        assert!(!store::are_references_known(store, now).await.unwrap());
         if number == 1 {
             commit(store, &lease, space(1), keeping(vec![pass(7, 1)])).await;
         }

@@ -14,6 +14,7 @@ pub(crate) mod holding;
 pub(crate) mod hosting;
 pub(crate) mod leases;
 pub(crate) mod listing;
+pub(crate) mod maintenance;
 pub(crate) mod model;
 pub(crate) mod narrowing;
 pub(crate) mod own;
@@ -100,6 +101,9 @@ macro_rules! conformance_tests {
             files::files_go_with_their_space,
             files::a_space_never_held_has_no_files,
             files::whatever_happens_to_files_gives_what_the_model_gives,
+            maintenance::every_write_of_a_stale_leader_is_fenced,
+            maintenance::pending_passes_delay_deletions_for_an_hour,
+            maintenance::a_rate_limit_is_atomic_refills_and_expires,
             listing::a_space_is_to_be_listed_anew_whenever_its_row_changed,
             listing::what_was_known_from_the_bucket_is_listed_there,
             explaining::what_was_held_is_held_on_until_all_reasons_are_known,

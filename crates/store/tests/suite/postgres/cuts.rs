@@ -44,6 +44,7 @@ const EMPTY: &str = "DO $$
         DELETE FROM host_facts;
         DELETE FROM subscriptions;
         DELETE FROM accepted_requests;
+        DELETE FROM rate_limits;
         DELETE FROM audited_calls;
         DELETE FROM carry_spaces;
         DELETE FROM changed_passes;

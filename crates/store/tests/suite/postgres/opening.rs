@@ -10,7 +10,7 @@ use crate::conformance::{AN_HOUR, carry};
 use testkit::postgres_server::Server;
 
 /// The last migration.
-const SCHEMA: i64 = 22;
+const SCHEMA: i64 = 23;
 
 async fn refused(server: &Server) -> OpenError {
     PostgresStore::open(&options(server)).await.err().unwrap()

@@ -343,6 +343,8 @@ async fn take_every_step_of_hosting(store: &dyn Database, from: u32, count: u32)
     store.has_unexplained().await.unwrap();
     store.knows_all_reasons().await.unwrap();
     store.give_up_unexplained(0, 3).await.unwrap();
+    let limit = store::RateLimit::per_day(9);
+    store.charge_rate_limit(&[1; 32], limit, 0).await.unwrap();
     let control = store.control();
     for scope in [
         store::Scope::Subscription(id(from)),
@@ -430,7 +432,7 @@ async fn every_table_of_entries_is_searched_by_an_index() {
     .fetch_all(&mut meddler.0)
     .await
     .unwrap();
-    assert_eq!(searched.len(), 32);
+    assert_eq!(searched.len(), 33);
     for row in searched {
         let table: String = row.get(0);
         let (gone_through, by_index): (i64, i64) = (row.get(1), row.get(2));

@@ -1,6 +1,6 @@
 //! As `cuts`, for subscriptions and the requests about them.
 
-use store::Written;
+use store::{RateLimit, Written};
 
 use super::cuts::Cuts;
 use crate::conformance::subscriptions::{at_revision, id, request, write};
@@ -62,6 +62,33 @@ async fn a_documents_revision_cut_at_any_statement_is_noted_or_not() {
             let waiting = store.subscriptions_to_document(None, 9).await;
             assert_eq!(waiting.unwrap(), []);
         },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn rate_limit_and_backlog_writes_are_atomic_when_cut() {
+    let limit = RateLimit::per_day(1);
+    let mut cuts = Cuts::start().await;
+    cuts.everywhere(
+        async |_| (),
+        async |store, ()| store.charge_rate_limit(&[1; 32], limit, 0).await.map(drop),
+        async |store, ()| {
+            let wait = store.charge_rate_limit(&[1; 32], limit, 0).await.unwrap();
+            assert_eq!(wait.unwrap().as_secs(), 86_400);
+        },
+    )
+    .await;
+    cuts.everywhere(
+        async |store| store.charge_rate_limit(&[1; 32], limit, 0).await.unwrap(),
+        async |store, _| store.prune_rate_limits(90_000).await.map(drop),
+        async |store, _| assert_eq!(store.prune_rate_limits(90_000).await.unwrap(), 0),
+    )
+    .await;
+    cuts.everywhere(
+        async |_| (),
+        async |store, ()| store.track_pass_backlog(Some(5)).await.map(drop),
+        async |store, ()| assert_eq!(store.track_pass_backlog(Some(9)).await.unwrap(), Some(5)),
     )
     .await;
 }

@@ -1,4 +1,4 @@
-//! The sweep: ending what nobody pays for, and what nobody asks for since a restore (08 §8.3, §15).
+//! The sweep: removes lapsed subscriptions and releases unreferenced restored spaces (08 §8.3, §15).
 
 use bucket::DeletionKind;
 use futures::StreamExt;
@@ -6,38 +6,37 @@ use hosting::reasons::End;
 use hosting::subscription::{State, SubscriptionId};
 use hosting::sweep::{Overdue, Sweep};
 use serde::{Deserialize, Serialize};
-use store::{StoreError, SubscriptionChange, Written};
+use store::{StoreError, SubscriptionChange, Topic, Written, are_references_known};
 use utoipa::ToSchema;
 
-use super::{Failures, PAGE, SubscriptionService};
+use super::Failures;
+use crate::hosting::service::{PAGE, SubscriptionService};
 
-/// What a sweep came to.
+/// The outcome of a sweep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SweepReport {
-    /// Whether it ran. It doesn't while anything is yet to be read back from the bucket, nor where the
-    /// clocks of the host and of its database differ.
+    /// False if the sweep was skipped because a restore or passes are pending, or because the host and
+    /// database clocks disagree.
     pub ran: bool,
-    /// Subscriptions that were forgotten.
+    /// Subscriptions deleted.
     pub forgotten: u64,
-    /// Subscriptions that are kept and had what they asked to have carried taken from them.
+    /// Subscriptions that were kept but lost their carry space or pass.
     pub detached: u64,
-    /// Spaces held since a restore that nobody turned out to ask for.
+    /// Restored spaces released because no subscription references them.
     pub unexplained: u64,
 }
 
 impl SubscriptionService {
-    /// Ends what lapsed. Two at once do no harm.
+    /// Runs one sweep. An operator's sweep may overlap with the leader's, because each write checks
+    /// the revision it replaces.
     ///
     /// # Errors
-    /// The store's. What was swept until then stays so.
+    /// The store's. Completed deletions remain.
     pub async fn sweep(&self) -> Result<SweepReport, StoreError> {
-        let parts = &self.parts;
-        let (store, now) = (&parts.store, parts.retention.read().await?.trusted());
-        let (is_restored, knows_all) =
-            (store.is_restored().await?, store.knows_all_reasons().await?);
-        let is_restored = self.reading().is_done(is_restored, knows_all, now);
+        let (store, now) = (&self.store, self.retention.read().await?.trusted());
+        let are_known = are_references_known(&**store, now).await?;
         let mut report = SweepReport {
-            ran: Sweep::may_run(is_restored, (parts.clock)(), store.database_clock().await?),
+            ran: Sweep::may_run(are_known, (self.clock)(), store.database_clock().await?),
             ..SweepReport::default()
         };
         if !report.ran {
@@ -46,7 +45,7 @@ impl SubscriptionService {
         let mut has_unexplained =
             store.has_unexplained().await? && self.has_all_subscriptions().await?;
         let mut failures = Failures::default();
-        if let Some(times) = Overdue::at(&parts.policy, now) {
+        if let Some(times) = Overdue::at(&self.policy, now) {
             let mut last = None;
             loop {
                 let page = store.overdue_subscriptions(&times, last.as_ref(), PAGE);
@@ -60,17 +59,16 @@ impl SubscriptionService {
                 last = page.last().copied();
             }
         }
-        failures.defer(self.sweep_unnamed(now, &mut report).await)?;
+        failures.defer(self.sweep_disallowed(now, &mut report).await)?;
         while has_unexplained {
-            let delete_at = self.deadline(End::PassGone);
-            let given_up = store.give_up_unexplained(delete_at, PAGE).await?;
-            report.unexplained += given_up;
-            has_unexplained = given_up == PAGE as u64;
+            let delete_at = self.deadline(End::PassGone.keeps_for()).await?;
+            let released = store.give_up_unexplained(delete_at, PAGE).await?;
+            report.unexplained += released;
+            has_unexplained = released == PAGE as u64;
         }
         if report.forgotten + report.detached + report.unexplained > 0 {
-            (parts.spaces_changed)().await;
-            // The bucket is to know it too.
-            parts.due.trigger(());
+            self.control.notify().await;
+            self.control.publish(Topic::Subscriptions).await;
             tracing::info!(
                 forgotten = report.forgotten,
                 detached = report.detached,
@@ -84,14 +82,13 @@ impl SubscriptionService {
     /// Whether every subscription in the bucket is readable and in the database. A missing one may
     /// reference any restored space.
     async fn has_all_subscriptions(&self) -> Result<bool, StoreError> {
-        let parts = &self.parts;
-        let mut documents = parts.bucket.list_subscriptions(&parts.secret);
+        let mut documents = self.bucket.list_subscriptions(&self.secret);
         while let Some(document) = documents.next().await {
             let is_known = match document {
-                Ok(document) if parts.store.subscription(&document.id).await?.is_none() => false,
+                Ok(document) if self.store.subscription(&document.id).await?.is_none() => false,
                 Ok(document) => match &document.carry {
                     // An unreadable segment may hold passes.
-                    Some(carry) => parts.bucket.check_segments(&carry.space).await.is_ok(),
+                    Some(carry) => self.bucket.check_segments(&carry.space).await.is_ok(),
                     None => true,
                 },
                 Err(_) => false,
@@ -107,19 +104,18 @@ impl SubscriptionService {
         Ok(true)
     }
 
-    /// Takes their carry spaces from subscriptions of accounts that the host is no longer for. There
-    /// are few where accounts are named, and on other hosts there is nothing to look for.
-    async fn sweep_unnamed(&self, now: u64, report: &mut SweepReport) -> Result<(), StoreError> {
-        let parts = &self.parts;
-        if parts.policy.named_accounts.is_none() {
+    /// Detaches accounts that were removed from the allowlist. A full scan is cheap, because a host
+    /// with an allowlist has few subscriptions.
+    async fn sweep_disallowed(&self, now: u64, report: &mut SweepReport) -> Result<(), StoreError> {
+        if self.policy.named_accounts.is_none() {
             return Ok(());
         }
         let mut failures = Failures::default();
         let mut last: Option<SubscriptionId> = None;
         loop {
-            let page = parts.store.subscriptions(last.as_ref(), PAGE).await?;
+            let page = self.store.subscriptions(last.as_ref(), PAGE).await?;
             for subscription in &page {
-                if Sweep::of(subscription, &parts.policy, now) != Sweep::Keep {
+                if Sweep::of(subscription, &self.policy, now) != Sweep::Keep {
                     failures.defer(self.sweep_one(&subscription.id, now, report).await)?;
                 }
             }
@@ -130,17 +126,16 @@ impl SubscriptionService {
         }
     }
 
-    /// Looks at a subscription as it is now: it may have been paid since it was found.
+    /// Rereads the subscription first: it may have been paid since the scan.
     async fn sweep_one(
         &self,
         id: &SubscriptionId,
         now: u64,
         report: &mut SweepReport,
     ) -> Result<(), StoreError> {
-        let parts = &self.parts;
-        while let Some(mut subscription) = parts.store.subscription(id).await? {
+        while let Some(mut subscription) = self.store.subscription(id).await? {
             let revision = subscription.revision;
-            if subscription.state(&parts.policy, now) == State::Lapsed {
+            if subscription.state(&self.policy, now) == State::Lapsed {
                 // The bucket may know of a payment that the database has lost.
                 match self.reconcile(id).await {
                     Ok(true) => continue,
@@ -151,15 +146,14 @@ impl SubscriptionService {
                     }
                 }
             }
-            let is_done = match Sweep::of(&subscription, &parts.policy, now) {
+            let is_done = match Sweep::of(&subscription, &self.policy, now) {
                 Sweep::Keep => return Ok(()),
                 Sweep::Forget => {
-                    let delete_at = self.deadline(End::Swept);
-                    let forgotten = parts.store.forget_subscription(id, revision, delete_at);
+                    let delete_at = self.deadline(End::Swept.keeps_for()).await?;
+                    let forgotten = self.store.forget_subscription(id, revision, delete_at);
                     let forgotten = forgotten.await?;
                     report.forgotten += u64::from(forgotten);
-                    parts
-                        .bucket
+                    self.bucket
                         .deletions()
                         .record(DeletionKind::Subscription, forgotten.into());
                     forgotten
@@ -167,10 +161,10 @@ impl SubscriptionService {
                 Sweep::Detach(end) => {
                     subscription.detach();
                     let change = SubscriptionChange {
-                        delete_at: self.deadline(end),
+                        delete_at: self.deadline(end.keeps_for()).await?,
                         ..SubscriptionChange::new(&subscription, Some(revision))
                     };
-                    let written = parts.store.write_subscription(&change).await?;
+                    let written = self.store.write_subscription(&change).await?;
                     let detached = written == Written::Now;
                     report.detached += u64::from(detached);
                     detached

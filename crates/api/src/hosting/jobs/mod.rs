@@ -1,0 +1,139 @@
+//! The singleton jobs, which run only in the process that holds the leader lease.
+//!
+//! Every job runs at the start of each term, so frequent leader changes cannot postpone it. A leader
+//! that has not yet noticed its replacement is stopped by the fence on its database writes.
+
+mod backup;
+mod quota;
+mod sweep;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jobs::{Error, Job, JobMetrics, Next, Queue, Runner};
+use minca_record::content_id::ContentId;
+use store::{LeaderLease, StoreError, Topic};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::service::{POLL_INTERVAL, SubscriptionService};
+
+pub use sweep::SweepReport;
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
+const QUOTA_INTERVAL: Duration = Duration::from_secs(10 * 60);
+
+/// The retry delay of a sweep that a safety check blocked.
+const BLOCKED_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Starts and stops the singleton jobs as leadership changes. Dropping it cancels them.
+pub struct LeaderJobs {
+    cancel: CancellationToken,
+    task: TaskTracker,
+}
+
+impl LeaderJobs {
+    /// Runs the jobs whenever `leadership` holds a lease, until its sender is dropped.
+    pub fn start(
+        service: Arc<SubscriptionService>,
+        mut leadership: watch::Receiver<Option<LeaderLease>>,
+        metrics: JobMetrics,
+    ) -> LeaderJobs {
+        let (cancel, task) = (CancellationToken::new(), TaskTracker::new());
+        let stop = cancel.clone();
+        task.spawn(async move {
+            let mut is_running = true;
+            while is_running {
+                let lease = *leadership.borrow_and_update();
+                let runner = Runner::new(metrics.clone());
+                is_running = tokio::select! {
+                    biased;
+                    () = stop.cancelled() => false,
+                    changed = leadership.wait_for(|current| *current != lease) => changed.is_ok(),
+                    () = run_term(&service, lease, &runner) => false,
+                };
+                runner.stop().await;
+            }
+        });
+        task.close();
+        LeaderJobs { cancel, task }
+    }
+
+    /// Cancels the jobs and waits for them. The next leader finds unfinished work in the database.
+    pub async fn stop(&self) {
+        self.cancel.cancel();
+        self.task.wait().await;
+    }
+}
+
+impl Drop for LeaderJobs {
+    fn drop(&mut self) {
+        self.cancel.cancel();
+    }
+}
+
+/// Spawns the jobs if there is a lease, and forwards notifications to them. Never returns.
+async fn run_term(service: &SubscriptionService, lease: Option<LeaderLease>, runner: &Runner) {
+    let Some(lease) = lease else {
+        return std::future::pending().await;
+    };
+    let service = Arc::new(service.fenced(lease));
+    let job = |name| Job::new(name).backoff(Duration::from_secs(15), QUOTA_INTERVAL / 2);
+
+    let sweeps = Queue::default();
+    sweeps.trigger(());
+    runner.spawn(job("sweep"), &sweeps, Arc::clone(&service), run_sweep);
+    // Each term starts elsewhere, so that terms shorter than a scan starve no subscription.
+    let start = ContentId::of(&lease.term().to_be_bytes());
+    runner.spawn_periodic(
+        job("quota"),
+        QUOTA_INTERVAL,
+        Arc::clone(&service),
+        move |service| async move { Ok(service.scan_quotas(start).await?) },
+    );
+    runner.spawn_periodic(
+        job("prune_rate_limits"),
+        SWEEP_INTERVAL,
+        Arc::clone(&service.store),
+        |store| async move {
+            store
+                .prune_rate_limits(store.database_clock().await?)
+                .await?;
+            Ok(())
+        },
+    );
+
+    let mut changes = service.cluster.listen(Topic::Subscriptions, POLL_INTERVAL);
+    let scans = backup::spawn(runner, service, lease);
+    loop {
+        scans.trigger(());
+        changes.changed().await;
+    }
+}
+
+async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Error> {
+    Ok(Next::After(match service.sweep().await?.ran {
+        true => SWEEP_INTERVAL,
+        false => BLOCKED_INTERVAL,
+    }))
+}
+
+/// Defers one item's error to the end of a scan, so that it does not block the items after it.
+#[derive(Default)]
+struct Failures(Option<StoreError>);
+
+impl Failures {
+    /// Returns an outage or a lost lease at once, since either would fail every item.
+    fn defer(&mut self, result: Result<(), StoreError>) -> Result<(), StoreError> {
+        if let Err(StoreError::Unavailable(_) | StoreError::Fenced) = result {
+            return result;
+        }
+        self.0 = self.0.take().or(result.err());
+        Ok(())
+    }
+
+    fn into_result(self) -> Result<(), StoreError> {
+        self.0.map_or(Ok(()), Err)
+    }
+}

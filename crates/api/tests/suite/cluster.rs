@@ -1,0 +1,170 @@
+//! Several API instances, each with its own connections, on one Postgres and one bucket.
+
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use api::hosting::Settings;
+use futures::future::join_all;
+use hosting::policy::Policy;
+use hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::derive::identity_key;
+use store::postgres::{PostgresOptions, migrate};
+use store::{PostgresStore, SubscriptionChange};
+use tempfile::TempDir;
+use testkit::eventually;
+use testkit::postgres_server::Server;
+
+use super::attach::{Call, DAY, attach_body, status};
+use super::{Host, NOW, assert_error, key, settings};
+
+struct Cluster {
+    options: PostgresOptions,
+    folder: Arc<TempDir>,
+    _server: Server,
+}
+
+impl Cluster {
+    async fn start() -> Cluster {
+        let server = Server::start();
+        let options = PostgresOptions::new(&server.url(), 8, Duration::from_secs(3_600)).unwrap();
+        migrate(&options, Some(4)).await.unwrap();
+        Cluster {
+            options,
+            folder: Arc::new(tempfile::tempdir().unwrap()),
+            _server: server,
+        }
+    }
+
+    async fn add(&self, settings: &Settings, policy: Policy, clock: fn() -> u64) -> Host {
+        let store = Arc::new(PostgresStore::open(&self.options).await.unwrap());
+        Host::follower(store, Arc::clone(&self.folder), settings, policy, clock).await
+    }
+}
+
+fn now() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap().as_secs()
+}
+
+#[tokio::test]
+async fn limits_are_shared_survive_a_restart_and_ignore_unknown_keys() {
+    let cluster = Cluster::start().await;
+    let settings = Settings {
+        carry_calls_per_hour: 4,
+        new_subscriptions_per_day: 3,
+        requests_per_minute: 6_000,
+        failures_per_minute: 6_000,
+        ..settings()
+    };
+    let add = || cluster.add(&settings, Policy::free(None), || NOW);
+    let hosts = [add().await, add().await];
+    hosts[0].lead().await;
+    let body = attach_body(&key("account"), None);
+    let subscriber = |n| identity_key(&[n; 32]);
+    let attach = |n, at| Call::new("PUT", &subscriber(n), body.clone(), at);
+    let count_accepted = async |calls: Vec<Call>| {
+        let requests = calls.iter().zip(hosts.iter().cycle());
+        let mut responses = join_all(requests.map(|(call, host)| call.send(host))).await;
+        responses.retain(|response| response.status != 200);
+        for response in &responses {
+            assert_error(response, 429);
+            assert!(response.header("retry-after").is_some());
+        }
+        calls.len() - responses.len()
+    };
+    status(&attach(1, NOW).send(&hosts[1]).await);
+    assert_eq!(
+        count_accepted((2..12).map(|n| attach(n, NOW)).collect()).await,
+        2
+    );
+    assert_eq!(
+        count_accepted((1..11).map(|n| attach(1, NOW + n)).collect()).await,
+        3
+    );
+
+    drop(hosts);
+    let host = add().await;
+    for n in [1, 12] {
+        assert_error(&attach(n, NOW + 20).send(&host).await, 429);
+    }
+
+    let mut seed = 0_u64;
+    eventually!({
+        seed += 1;
+        let stranger = identity_key(&seed.to_be_bytes().repeat(4));
+        let calls: Vec<_> = (0..20)
+            .map(|n| Call::new("DELETE", &stranger, Vec::new(), NOW + n))
+            .collect();
+        let responses = join_all(calls.iter().map(|call| call.send(&host))).await;
+        responses.iter().any(|response| response.status == 429)
+    });
+    assert!(seed < 300, "the flood ran into the general request limit");
+    let rows = host.store.prune_rate_limits(now() + 2 * DAY).await.unwrap();
+    assert_eq!(rows, 4, "one address and three subscriptions");
+}
+
+#[tokio::test]
+async fn a_follower_waits_for_the_leaders_backup_and_replays_have_no_effect_anywhere() {
+    let (cluster, settings) = (Cluster::start().await, settings());
+    let add = || cluster.add(&settings, Policy::free(None), || NOW);
+    let (follower, leader) = (add().await, add().await);
+    let subscriber = key("subscription");
+    let attach = Call::new("PUT", &subscriber, attach_body(&key("account"), None), NOW);
+    let request = async {
+        assert_eq!(status(&attach.send(&follower).await)["carrying"], true);
+        assert_eq!(follower.backup(), follower.row().await);
+    };
+    let election = async {
+        eventually!(leader.row().await.is_some());
+        assert_eq!(leader.backup(), None);
+        leader.lead().await;
+    };
+    tokio::join!(request, election);
+
+    let revision = leader.row().await.unwrap().revision;
+    let detach = Call::new("DELETE", &subscriber, Vec::new(), NOW);
+    for call in [&detach, &attach] {
+        for response in join_all([call.send(&follower), call.send(&leader)]).await {
+            assert_eq!(status(&response)["carrying"], false);
+        }
+    }
+    assert_eq!(leader.backup().unwrap().revision, revision + 1);
+}
+
+#[tokio::test]
+async fn only_the_current_leader_runs_jobs_and_any_instance_sweeps_on_request() {
+    let (cluster, settings) = (Cluster::start().await, settings());
+    let add = || cluster.add(&settings, Policy::paid(), now);
+    let (old, new) = (add().await, add().await);
+    let lapsed = Subscription::new(SubscriptionId::Account(key("subscription").did()), 1);
+    let insert = SubscriptionChange::new(&lapsed, None);
+    // Starts the retention clock before there is a subscription from 1970.
+    assert!(old.service.sweep().await.unwrap().ran);
+    old.store.write_subscription(&insert).await.unwrap();
+
+    let stale = super::acquire_leadership(&*old.store).await;
+    old.store.release_leases(&[*stale.lease()]).await.unwrap();
+    let current = super::acquire_leadership(&*new.store).await;
+    old.leadership.send_replace(Some(stale));
+    let failing = || {
+        ["sweep", "subscription_backup", "prune_rate_limits"].map(|job| old.metrics.failing(job))
+    };
+    eventually!(failing() == [1; 3]);
+    assert_eq!(
+        (old.row().await, old.backup()),
+        (Some(lapsed.clone()), None)
+    );
+    old.leadership.send_replace(None);
+    eventually!(failing() == [0; 3]);
+
+    assert_eq!(old.service.sweep().await.unwrap().forgotten, 1);
+
+    // The hourly sweep runs at the start of a term, in a former leader too.
+    new.store.write_subscription(&insert).await.unwrap();
+    new.leadership.send_replace(Some(current));
+    eventually!(new.row().await.is_none());
+    new.jobs.stop().await;
+    new.store.release_leases(&[*current.lease()]).await.unwrap();
+    new.store.write_subscription(&insert).await.unwrap();
+    old.lead().await;
+    eventually!(old.row().await.is_none());
+}

@@ -1,0 +1,44 @@
+//! The leader's fence on hosting writes, and the pass backlog.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use sqlx::{Sqlite, Transaction};
+
+use super::SqliteStore;
+use super::error::failed;
+use super::lease::{begin, begin_fenced};
+use crate::codec::{count, to_integer};
+use crate::maintenance::{CLEAR_BACKLOG, RECORD_BACKLOG};
+use crate::{HostingStore, LeaderLease, MaintenanceStore, StoreError};
+
+impl SqliteStore {
+    /// Begins a hosting write, which is fenced if this is the leader's handle.
+    pub(super) async fn begin_hosting(&self) -> Result<Transaction<'static, Sqlite>, StoreError> {
+        match &self.leader {
+            Some(leader) => begin_fenced(&self.writer, leader.lease()).await,
+            None => begin(&self.writer).await,
+        }
+    }
+}
+
+#[async_trait]
+impl MaintenanceStore for SqliteStore {
+    fn fenced(&self, leader: LeaderLease) -> Arc<dyn HostingStore> {
+        Arc::new(SqliteStore {
+            leader: Some(leader),
+            ..self.clone()
+        })
+    }
+
+    async fn track_pass_backlog(&self, seen_at: Option<u64>) -> Result<Option<u64>, StoreError> {
+        let mut transaction = self.begin_hosting().await?;
+        let query = match seen_at {
+            Some(now) => sqlx::query_scalar(RECORD_BACKLOG).bind(to_integer(now)),
+            None => sqlx::query_scalar(CLEAR_BACKLOG),
+        };
+        let mut since = query.fetch_all(&mut *transaction).await.map_err(failed)?;
+        transaction.commit().await.map_err(failed)?;
+        since.pop().map(count).transpose()
+    }
+}

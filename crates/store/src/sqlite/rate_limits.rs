@@ -1,0 +1,46 @@
+//! Storage for shared rate limits.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sqlx::query::Query;
+
+use super::SqliteStore;
+use super::error::failed;
+use crate::codec::to_integer;
+use crate::rate_limits::{CHARGE, PRUNE, SELECT};
+use crate::{RateLimit, RateLimitStore, StoreError};
+
+#[async_trait]
+impl RateLimitStore for SqliteStore {
+    async fn charge_rate_limit(
+        &self,
+        key: &[u8; 32],
+        limit: RateLimit,
+        now: u64,
+    ) -> Result<Option<Duration>, StoreError> {
+        let wait = loop {
+            let stored = sqlx::query_scalar(SELECT)
+                .bind(key.as_slice())
+                .fetch_optional(&self.readers);
+            if let Some(wait) = limit.wait(stored.await.map_err(failed)?, now) {
+                break Some(wait);
+            }
+            let charge = sqlx::query(CHARGE).bind(key.as_slice());
+            let charge = limit.parameters(now).into_iter().fold(charge, Query::bind);
+            let charged = charge.execute(&self.writer).await.map_err(failed)?;
+            if charged.rows_affected() == 1 {
+                break None;
+            }
+        };
+        Ok(wait)
+    }
+
+    async fn prune_rate_limits(&self, now: u64) -> Result<u64, StoreError> {
+        let mut transaction = self.begin_hosting().await?;
+        let prune = sqlx::query(PRUNE).bind(to_integer(now));
+        let pruned = prune.execute(&mut *transaction).await.map_err(failed)?;
+        transaction.commit().await.map_err(failed)?;
+        Ok(pruned.rows_affected())
+    }
+}

@@ -1,0 +1,93 @@
+//! The leader's fence, the pass backlog and shared rate limits.
+
+use std::time::Duration;
+
+use hosting::room::Fullness;
+use store::{LeaderLease, RateLimit, Shard, StoreError, SubscriptionChange, are_references_known};
+
+use super::hosting::{attached, noted, pass, read};
+use super::model::{commit, keeping};
+use super::subscriptions::{at_revision, id};
+use super::{AN_HOUR, Database, holder, space};
+
+const NOW: u64 = 1_800_000_000;
+
+pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &dyn Database) {
+    let acquire = async || {
+        let leases = store
+            .acquire_leases(holder(1), &[Shard::LEADER], AN_HOUR)
+            .await;
+        LeaderLease::new(leases.unwrap()[0]).unwrap()
+    };
+    let stale = acquire().await;
+    store.release_leases(&[*stale.lease()]).await.unwrap();
+    let current = acquire().await;
+    let subscription = at_revision(1, 1);
+    for lease in [stale, current] {
+        let leader = store.fenced(lease);
+        let results = [
+            leader
+                .write_subscription(&SubscriptionChange::new(&subscription, None))
+                .await
+                .map(drop),
+            leader.mark_documented(&id(1), 1).await,
+            leader.forget_subscription(&id(2), 1, NOW).await.map(drop),
+            leader.mark_document_deleted(&id(2), 1).await,
+            leader.write_room(&space(1), &[], &[], Fullness::Full).await,
+            leader.give_up_unexplained(NOW, 1).await.map(drop),
+            leader.track_pass_backlog(Some(NOW)).await.map(drop),
+            leader.prune_rate_limits(NOW).await.map(drop),
+        ];
+        for result in results {
+            match lease == stale {
+                true => assert!(matches!(result, Err(StoreError::Fenced)), "{result:?}"),
+                false => result.unwrap(),
+            }
+        }
+        assert_eq!(
+            store.subscription(&id(1)).await.unwrap().is_some(),
+            lease == current
+        );
+    }
+}
+
+pub(crate) async fn pending_passes_delay_deletions_for_an_hour(store: &dyn Database) {
+    let are_known = async |now| are_references_known(store, now).await.unwrap();
+    let lease = attached(store, 1, 2).await;
+    for (number, now) in [(7, NOW), (8, NOW + 10_000)] {
+        assert!(are_known(now).await);
+        commit(
+            store,
+            &lease,
+            space(2),
+            keeping(vec![pass(number, number.into())]),
+        )
+        .await;
+        assert!(!are_known(2 * now).await, "a clock that is ahead");
+        assert!(!are_known(now).await);
+        assert!(!are_known(now + 3_599).await);
+        assert!(are_known(now + 3_600).await);
+        read(store, &lease, &noted(2, number, number.into()), None).await;
+    }
+}
+
+pub(crate) async fn a_rate_limit_is_atomic_refills_and_expires(store: &dyn Database) {
+    let charge = async |key, now| {
+        store
+            .charge_rate_limit(&[key; 32], RateLimit::per_hour(3), now)
+            .await
+            .unwrap()
+    };
+    // A clock that was ahead must not lock a key out.
+    for key in [1, 2] {
+        assert_eq!(charge(key, 2 * NOW).await, None);
+    }
+    for (now, allowed) in [(NOW, 3), (NOW + 1_200, 1), (NOW + 90_000, 3)] {
+        let waits = futures::future::join_all((0..12).map(|_| charge(1, now))).await;
+        let waits: Vec<_> = waits.into_iter().flatten().collect();
+        assert_eq!(waits, vec![Duration::from_secs(1_200); 12 - allowed]);
+    }
+    for (now, pruned) in [(NOW + 90_000, 1), (NOW + 93_599, 0), (NOW + 93_601, 1)] {
+        assert_eq!(store.prune_rate_limits(now).await.unwrap(), pruned);
+    }
+}
