@@ -17,9 +17,9 @@ use testkit::pen::{Draft, Pen, id_of, key, space};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::Proxy;
 use testkit::{eventually, eventually_eq};
-use worker::WorkerConfig;
+use worker::{Worker, WorkerConfig, WorkerMetrics};
 
-use crate::support::{Running, objects, sync_of};
+use crate::support::{Front, Running, objects, sync_of};
 
 const AN_HOUR: Duration = Duration::from_secs(3_600);
 const SHORT_LEASE: Duration = Duration::from_secs(3);
@@ -464,4 +464,27 @@ async fn shards_commit_concurrently_up_to_the_limit() {
             .load(Ordering::SeqCst),
         2
     );
+}
+
+#[tokio::test]
+async fn a_socket_is_replaced_across_front_ends() {
+    let host = Running::start(config(AN_HOUR)).await;
+    let (_, space) = space_in(&*host.store, Shard(0));
+    host.carry(&space).await;
+    let (_, store, folder) = host.stop().await;
+    let stores = (store as Arc<dyn Store>).into();
+    let bucket = Bucket::new(objects(&folder).await, "").unwrap();
+    let metrics = WorkerMetrics::register(&prometheus::Registry::new()).unwrap();
+    let ((multiplexer, end), node) = (link::Multiplexer::new(), key(900).did());
+    let worker = Worker::start(config(AN_HOUR), node, id(1), stores, bucket, end, metrics);
+    let _worker = worker.await.unwrap();
+
+    // Both front-ends use the same connection id.
+    let [mut first, mut second] = [(); 2].map(|()| Front::new(multiplexer.connect_local()));
+    first.join(1, space.id(), key(1).did()).await;
+    second.join(1, space.id(), key(1).did()).await;
+    assert_eq!(first.next_code(1).await, 4009);
+    first.gone(1).await;
+    first.join(2, space.id(), key(1).did()).await;
+    assert_eq!(second.next_code(1).await, 4009);
 }

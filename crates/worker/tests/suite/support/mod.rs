@@ -227,7 +227,7 @@ pub struct Front {
 }
 
 impl Front {
-    fn new(end: FrontEnd) -> Front {
+    pub fn new(end: FrontEnd) -> Front {
         Front {
             end,
             kept: BTreeMap::new(),
