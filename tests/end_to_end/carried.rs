@@ -5,8 +5,8 @@ use std::path::Path;
 use api::hosting::SweepReport;
 use clap::Parser;
 use holdfast::admin_client::AdminClient;
-use holdfast::host::LinkKind;
 use holdfast::restore;
+use holdfast::roles::LinkKind;
 use hosting::names::PASSES;
 use hyper::Method;
 use member::client::{Connection, Options};
@@ -102,7 +102,7 @@ async fn devices_never_online_together_meet_in_one_process() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn devices_never_online_together_meet_over_the_wire() {
-    meet(LinkKind::Encoded).await;
+    meet(LinkKind::Grpc).await;
 }
 
 /// Has the host sweep, once it may.

@@ -1,6 +1,6 @@
 //! A space that is deleted, by a host that runs.
 
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use minca_record::constitution::Visibility;
 
 use crate::kit::{Kit, WAIT, body, found, now, texts};

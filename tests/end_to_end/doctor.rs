@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use testkit::postgres_server::Server;
 
 use crate::kit::Kit;
@@ -18,7 +18,7 @@ fn doctor(data: &Path, flags: &[&str], failing: &[&str]) -> String {
         .lines()
         .filter_map(|line| line.strip_prefix("fail  ")?.split("  ").next());
     assert_eq!(failed.collect::<Vec<_>>(), failing, "{text}");
-    assert_eq!(text.lines().count(), 11, "{text}");
+    assert_eq!(text.lines().count(), 12, "{text}");
     text
 }
 

@@ -3,7 +3,7 @@
 
 use std::process::Output;
 
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use member::access;
 use member::client::Connection;
 use member::identity::Account;

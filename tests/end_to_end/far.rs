@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use member::client::{Connection, Options};
 use member::raw::{RawChallenge, RawHello, RawSocket, Upgrade, What};
 use minca_record::constitution::Visibility;

@@ -4,8 +4,8 @@ use std::io::{Cursor, Read, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use holdfast::host::LinkKind;
 use holdfast::restore;
+use holdfast::roles::LinkKind;
 use member::client::Connection;
 use member::files::{FolderFiles, SealedFile};
 use member::identity::Account;

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use holdfast::config::{Config, ConfigArgs, Environment, Loaded};
-use holdfast::host::{Host, LinkKind};
+use holdfast::roles::{Host, LinkKind};
 use holdfast::space_file;
 use member::client::{Connection, Options};
 use member::clock::UnixTime;
@@ -36,6 +36,12 @@ pub const WAIT: Duration = Duration::from_secs(20);
 /// WebSocket code and the bucket's server, which no host runs, say what they are sent.
 pub const HEARD: &str = "trace,tungstenite=off,tokio_tungstenite=off,s3s=off,s3s_fs=off";
 
+/// `TEST_LINK=grpc` or `channel` selects the link of every host. By default, a [`Kit`] uses gRPC and
+/// a spawned process uses a channel, so that one run covers both.
+pub fn link_override() -> Option<String> {
+    std::env::var("TEST_LINK").ok()
+}
+
 /// A host, and what its test made.
 pub struct Kit {
     folder: TempDir,
@@ -56,7 +62,9 @@ impl Kit {
         listen();
         let mut kit = Kit {
             folder: tempfile::tempdir().unwrap(),
-            link,
+            link: link_override().map_or(link, |name| {
+                clap::ValueEnum::from_str(&name, false).unwrap()
+            }),
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
             host: None,
             secrets: Vec::new(),

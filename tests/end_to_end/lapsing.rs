@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast::admin_client::AdminClient;
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use hyper::Method;
 use serde_json::{Value, json};
 use sqlx::sqlite::SqliteConnectOptions;

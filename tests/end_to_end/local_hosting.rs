@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use hosting::device::DescribedHost;
 use member::raw::{HttpAnswer, http};
 use minca_record::derive::identity_key;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use minca_record::constitution::Visibility;
 use testkit::postgres_server::Server;
 

@@ -32,6 +32,7 @@ mod readiness;
 mod refusing;
 mod replicas;
 mod restoring;
+mod roles;
 mod rollback;
 mod room;
 mod segments;

@@ -1,6 +1,6 @@
 //! Two devices that are never online together exchange records through a host.
 
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use minca_record::constitution::Visibility;
 
 use crate::kit::{Kit, WAIT, body, found, now, texts};
@@ -96,12 +96,12 @@ async fn two_devices_meet_in_a_private_space_the_device_initiating() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_devices_meet_in_a_private_space_the_host_initiating() {
-    meet(Visibility::Private, false, LinkKind::Encoded).await;
+    meet(Visibility::Private, false, LinkKind::Grpc).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_devices_meet_in_a_public_space_the_device_initiating() {
-    meet(Visibility::Public, true, LinkKind::Encoded).await;
+    meet(Visibility::Public, true, LinkKind::Grpc).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -112,7 +112,7 @@ async fn two_devices_meet_in_a_public_space_the_host_initiating() {
 /// While both are connected, what one writes reaches the other without a hello.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_is_passed_on_to_the_other_device_at_once() {
-    for link in [LinkKind::Channel, LinkKind::Encoded] {
+    for link in [LinkKind::Channel, LinkKind::Grpc] {
         let mut kit = Kit::start(link).await;
         let (account, space) = found(Visibility::Private);
         kit.carry(&space).await;

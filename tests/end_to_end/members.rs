@@ -1,6 +1,6 @@
 //! Members come and go, and the host follows the changes of access they make.
 
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use member::access;
 use member::client::{Connection, Options};
 use member::cutoff;
@@ -116,7 +116,7 @@ async fn members_come_and_go_in_one_process() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_come_and_go_over_the_wire() {
-    Box::pin(come_and_go(LinkKind::Encoded)).await;
+    Box::pin(come_and_go(LinkKind::Grpc)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Output;
 
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use member::raw::http;
 use minca_record::constitution::Visibility;
 

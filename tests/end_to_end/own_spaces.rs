@@ -1,7 +1,7 @@
 //! Spaces that a host keeps for their own sake, by nothing but `holdfast member host keep-space`.
 
-use holdfast::host::LinkKind;
 use holdfast::restore;
+use holdfast::roles::LinkKind;
 use member::folder::MemberFolder;
 
 use crate::admin::Operator;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use holdfast::host::{Host, LinkKind};
+use holdfast::roles::{Host, LinkKind};
 use minca_record::constitution::Visibility;
 use sqlx::{Connection, PgConnection};
 use testkit::postgres_server::Server;

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::process::Stdio;
 
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use holdfast::space_file;
 use minca_record::constitution::Visibility;
 use testkit::eventually;
@@ -14,7 +14,7 @@ use crate::kit::{Kit, WAIT, found, logged};
 use crate::postgres::divide;
 use crate::served::{Process, holdfast};
 
-async fn answers(address: SocketAddr, path: &str, status: u16, text: &str) -> bool {
+pub async fn answers(address: SocketAddr, path: &str, status: u16, text: &str) -> bool {
     let request = format!("GET {path} HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n");
     let answer = member::raw::http(address, request.as_bytes(), WAIT).await;
     answer.is_ok_and(|it| it.status == status && String::from_utf8_lossy(&it.body).contains(text))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use member::client::{Connection, Options, Seen};
 use member::randomness::SystemRandomness;
 use member::raw::{RawChallenge, RawFrame, RawHello, RawSocket, Upgrade, What};
@@ -27,7 +27,7 @@ async fn end_of(kit: &Kit, space: &str, hello: impl FnOnce(&RawChallenge) -> Raw
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_space_not_held_one_not_proven_and_a_bad_signature_are_refused_alike() {
-    let mut kit = Kit::start(LinkKind::Encoded).await;
+    let mut kit = Kit::start(LinkKind::Grpc).await;
     let (account, space) = found(Visibility::Private);
     kit.carry(&space).await;
     let device = account.new_device(&mut SystemRandomness).unwrap();
@@ -119,7 +119,7 @@ async fn what_is_no_hello_or_comes_too_late_or_too_big_has_its_own_code() {
 /// Text after the handshake means nothing; a message in many fragments is one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn text_after_the_handshake_is_ignored_and_fragments_are_put_together() {
-    let mut kit = Kit::start(LinkKind::Encoded).await;
+    let mut kit = Kit::start(LinkKind::Grpc).await;
     let (account, space) = found(Visibility::Public);
     kit.carry(&space).await;
     let device = account.new_device(&mut SystemRandomness).unwrap();
@@ -212,7 +212,7 @@ async fn a_host_that_stops_says_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_hundred_and_first_malformed_message_closes_the_socket() {
-    let mut host = Connected::start(LinkKind::Encoded, Visibility::Public, true).await;
+    let mut host = Connected::start(LinkKind::Grpc, Visibility::Public, true).await;
     for _ in 0..100 {
         host.connection
             .send(&mut host.device, b"no json".to_vec())
@@ -237,7 +237,7 @@ async fn the_hundred_and_first_malformed_message_closes_the_socket() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_device_that_pushes_itself_out_again_and_again_is_told_to_wait() {
-    let host = Connected::start(LinkKind::Encoded, Visibility::Public, true).await;
+    let host = Connected::start(LinkKind::Grpc, Visibility::Public, true).await;
     let device = host.device.device().clone();
     let mut open = Vec::new();
     let told = loop {
@@ -257,7 +257,7 @@ async fn a_device_that_pushes_itself_out_again_and_again_is_told_to_wait() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_of_sixteen_mebibytes_is_taken_and_one_byte_more_is_not() {
-    let mut host = Connected::start(LinkKind::Encoded, Visibility::Public, true).await;
+    let mut host = Connected::start(LinkKind::Grpc, Visibility::Public, true).await;
     let padded = |bytes: usize| {
         let mut message = br#"{"type":"other","pad":""#.to_vec();
         message.resize(bytes - 2, b'x');

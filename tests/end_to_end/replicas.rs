@@ -4,6 +4,7 @@
 mod processes;
 mod subscriber;
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use holdfast::host_key::bucket_secret_in;
@@ -23,7 +24,7 @@ use minca_record::file_name::encode_file_name;
 use minca_record::version::Version;
 use store::postgres::PostgresOptions;
 use store::{
-    Holder, PostgresStore, Shard, Store, SubscriptionChange, Subscriptions, TakeLease, Written,
+    ClusterStore, PostgresStore, Shard, Store, SubscriptionChange, Subscriptions, Written,
 };
 use tempfile::TempDir;
 
@@ -37,8 +38,7 @@ use testkit::postgres_server::Server;
 /// One for each of two processes.
 const SHARDS: u32 = 2;
 
-/// How long a lease lasts. A process that stands still while another starts keeps its own.
-const LEASE_SECONDS: u32 = 15;
+const LEASE_SECONDS: u32 = 5;
 
 /// How long it may take until another process does what one did that was killed.
 const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(90);
@@ -48,6 +48,7 @@ struct Site {
     store: PostgresStore,
     server: Server,
     folder: TempDir,
+    first_shard: Cell<u32>,
 }
 
 impl Site {
@@ -59,11 +60,12 @@ impl Site {
         Site {
             store: PostgresStore::open(&options).await.unwrap(),
             server,
+            first_shard: Cell::new(0),
             folder: tempfile::tempdir().unwrap(),
         }
     }
 
-    /// Starts a process of the host. It serves once there is a lease for it.
+    /// Starts a process of the host.
     fn start(&self, name: &str, lease_seconds: u32) -> Process {
         let path = |name: &str| self.folder.path().join(name).display().to_string();
         let flags = [
@@ -80,23 +82,25 @@ impl Site {
         Process::start(&self.folder.path().join(name), &flags)
     }
 
-    /// Starts two that serve: the first has the first shard, and the second the other.
+    /// Starts two processes with one shard each. The first is the leader.
     async fn start_two(&self) -> [Served; 2] {
-        let hour = Duration::from_secs(3_600);
-        let taken = self.store.take_lease(Shard(1), Holder([1; 16]), hour).await;
-        let Ok(TakeLease::Taken(lease)) = taken else {
-            panic!("expected a lease, got {taken:?}");
-        };
+        let snapshot = async || self.store.cluster_snapshot().await.unwrap();
         let first = self.start("first", LEASE_SECONDS).serves();
-        // Else it might take the shard that is the second's.
-        first.stand_still();
-        self.store.release_lease(&lease).await.unwrap();
+        let id = snapshot().await.workers[0].info.id;
         let second = self.start("second", LEASE_SECONDS).serves();
-        first.go_on();
         for served in [&first, &second] {
-            assert_eq!(metric(served, "minca_host_shards").await, 1);
+            eventually!(metric(served, "minca_host_shards").await == 1);
         }
+        let snapshot = snapshot().await;
+        assert_eq!(snapshot.leader.unwrap().lease.holder, id);
+        self.first_shard
+            .set(snapshot.shards_of(id).next().unwrap().0);
         [first, second]
+    }
+
+    /// The shard of the first (0) or second (1) process.
+    fn shard(&self, process: u32) -> Shard {
+        Shard((self.first_shard.get() + process) % SHARDS)
     }
 
     /// Looks at all that the processes logged, and at the metrics of those that serve: nothing there

@@ -1,8 +1,8 @@
 //! A host whose database is lost, and that has all of it back from its bucket.
 
-use holdfast::host::{Host, HostError, LinkKind};
 use holdfast::ownership::Mismatch;
 use holdfast::restore;
+use holdfast::roles::{Host, HostError, LinkKind};
 use member::identity::Account;
 use member::replica::Replica;
 use member::space::Space;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use holdfast::admin_client::AdminClient;
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use hyper::Method;
 use serde_json::{Value, json};
 use testkit::eventually;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;

@@ -33,6 +33,7 @@ impl Process {
         let said = File::options().create(true).append(true).open(&log);
         let child = serve
             .args(["--listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"])
+            .args(crate::kit::link_override().map(|link| format!("--local-link={link}")))
             .args(flags)
             .stdout(Stdio::piped())
             .stderr(said.unwrap())
@@ -100,6 +101,11 @@ impl Served {
     /// Starts one as [`Process::start`] does, and waits until it serves.
     pub fn start(folder: &Path, flags: &[&str]) -> Served {
         Process::start(folder, flags).serves()
+    }
+
+    /// Sends SIGTERM and returns whether the process exits successfully.
+    pub fn stop(self) -> bool {
+        self.process.stop()
     }
 
     /// SIGKILL, as from a power cut that spares the machine.

@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use holdfast::host::{Host, HostError, LinkKind};
+use holdfast::roles::{Host, HostError, LinkKind};
 use hosting::device::DescribedHost;
 use hosting::request::Request;
 use hosting::status::SignedStatus;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use holdfast::config::Config;
-use holdfast::host::{Host, LinkKind};
+use holdfast::roles::{Host, LinkKind};
 use holdfast::verify::{self, Report, VerifyArgs};
 use member::access;
 use member::client::{Connection, Options};

@@ -1,7 +1,7 @@
 //! The largest, deepest and most unusual valid versions are stored, served, flushed and restored.
 
-use holdfast::host::LinkKind;
 use holdfast::restore;
+use holdfast::roles::LinkKind;
 use member::replica::{Replica, Write};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
@@ -15,7 +15,7 @@ use crate::restoring::lose_the_database;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extreme_versions_round_trip_through_sqlite_and_the_bucket() {
-    let mut kit = Kit::start(LinkKind::Encoded).await;
+    let mut kit = Kit::start(LinkKind::Grpc).await;
     let (writer, versions) = upload(&mut kit).await;
     assert_served(&mut kit, &writer, &versions, false).await;
     kit.stop().await;

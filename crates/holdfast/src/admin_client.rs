@@ -9,7 +9,8 @@ use std::time::Duration;
 use reqwest::{Method, StatusCode, header};
 use serde::de::DeserializeOwned;
 
-use crate::admin::{ADDRESS_FILE, TOKEN_FILE};
+use crate::admin_access::{self, ADDRESS_FILE, TOKEN_FILE, TokenError, local_address};
+use crate::config::Config;
 
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,8 +23,11 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(300);
 pub enum CallError {
     /// No host is listening and the data folder is not locked. This is the only error after which a
     /// command may work offline.
-    #[error("no host is running with the data folder {}: start it, or check --data", .0.display())]
-    NoHost(PathBuf),
+    #[error("no host is running {0}: start it, or check --data or --admin-url")]
+    NoHost(String),
+    /// The token is unavailable.
+    #[error(transparent)]
+    Token(#[from] TokenError),
     /// A process holds the data folder but accepts no connections.
     #[error(
         "the data folder is in use, but the admin API is unreachable: {0}. Retry if the host is \
@@ -35,10 +39,11 @@ pub enum CallError {
     File(PathBuf, io::Error),
     /// The server rejected the token.
     #[error(
-        "the admin API at {0} rejected the token in {TOKEN_FILE} (401): check that --data names the \
-         running host's folder. If this folder's host is stopped, delete its stale {ADDRESS_FILE}"
+        "the admin API at {0} rejected the token (401): check that --data, --host-key or \
+         --admin-token-file is that of the running host. If a data folder's host is stopped, delete \
+         its stale {ADDRESS_FILE}"
     )]
-    Unauthorized(SocketAddr),
+    Unauthorized(String),
     /// The host refused the request.
     #[error("{1} ({0})")]
     Refused(StatusCode, String),
@@ -47,16 +52,34 @@ pub enum CallError {
     Failed(String),
 }
 
-/// Calls the host that runs with a data folder.
-pub struct AdminClient {
-    data: PathBuf,
+/// Calls the admin API of one process.
+pub struct AdminClient(Target);
+
+enum Target {
+    Folder(PathBuf),
+    Settings(Box<Config>),
+    Url { url: String, token: String },
 }
 
 impl AdminClient {
     /// Each call reads the address and token from the folder `data`.
     pub fn new(data: &Path) -> AdminClient {
-        AdminClient {
-            data: data.to_owned(),
+        AdminClient(Target::Folder(data.to_owned()))
+    }
+
+    /// Calls `url`, such as `http://127.0.0.1:4442`.
+    pub fn at(url: &str, token: &str) -> AdminClient {
+        AdminClient(Target::Url {
+            url: url.to_owned(),
+            token: token.to_owned(),
+        })
+    }
+
+    /// Calls `admin-url`, or else the local process that runs with these settings.
+    pub fn from_config(config: &Config) -> AdminClient {
+        match config.admin_url.is_empty() && !config.is_stateless() {
+            true => AdminClient::new(&config.data),
+            false => AdminClient(Target::Settings(Box::new(config.clone()))),
         }
     }
 
@@ -83,9 +106,7 @@ impl AdminClient {
         path: &str,
         body: Vec<u8>,
     ) -> Result<Vec<u8>, CallError> {
-        let Ok(address) = self.read(ADDRESS_FILE)?.parse::<SocketAddr>() else {
-            return Err(self.not_listening(format!("{ADDRESS_FILE} is missing or invalid")));
-        };
+        let (url, token) = self.url_and_token()?;
         // HTTP_PROXY must never receive the token.
         let client = outbound::client_builder(&[]).map_err(failed)?.no_proxy();
         let client = client
@@ -98,8 +119,8 @@ impl AdminClient {
             CHANGE_TIMEOUT
         };
         let request = client
-            .request(method, format!("http://{address}{path}"))
-            .bearer_auth(self.read(TOKEN_FILE)?)
+            .request(method, format!("{}{path}", url.trim_end_matches('/')))
+            .bearer_auth(token)
             .header(header::CONTENT_TYPE, "application/json")
             .timeout(timeout)
             .body(body);
@@ -107,7 +128,7 @@ impl AdminClient {
             .send()
             .await
             .map_err(|error| match error.is_connect() {
-                true => self.not_listening(format!("{address}: {}", outbound::describe(&error))),
+                true => self.not_listening(format!("{url}: {}", outbound::describe(&error))),
                 false => failed(error),
             })?;
         let body = outbound::read_body(&mut response, MAX_RESPONSE_BYTES).await;
@@ -116,7 +137,7 @@ impl AdminClient {
         let body = body.map_err(failed)?.ok_or_else(too_long)?;
         match response.status() {
             status if status.is_success() => Ok(body),
-            StatusCode::UNAUTHORIZED => Err(CallError::Unauthorized(address)),
+            StatusCode::UNAUTHORIZED => Err(CallError::Unauthorized(url)),
             status => Err(CallError::Refused(
                 status,
                 String::from_utf8_lossy(&body).trim().to_owned(),
@@ -124,22 +145,47 @@ impl AdminClient {
         }
     }
 
-    /// Reads a file in the data folder. A missing file counts as empty.
-    fn read(&self, name: &str) -> Result<String, CallError> {
-        let path = self.data.join(name);
-        match std::fs::read_to_string(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(CallError::File(path, error)),
-            text => Ok(text.unwrap_or_default().trim().to_owned()),
-        }
+    fn url_and_token(&self) -> Result<(String, String), CallError> {
+        Ok(match &self.0 {
+            Target::Folder(data) => {
+                let Ok(address) = read(data.join(ADDRESS_FILE))?.parse::<SocketAddr>() else {
+                    return Err(self.not_listening(format!("{ADDRESS_FILE} is missing or invalid")));
+                };
+                (format!("http://{address}"), read(data.join(TOKEN_FILE))?)
+            }
+            Target::Settings(config) => {
+                let url = match config.admin_url.as_str() {
+                    "" => format!("http://{}", local_address(config.admin_listen)),
+                    url => url.to_owned(),
+                };
+                (url, admin_access::token(config)?)
+            }
+            Target::Url { url, token } => (url.clone(), token.clone()),
+        })
     }
 
-    /// A failed connection does not prove that the host is stopped. A free lock does.
     fn not_listening(&self, cause: String) -> CallError {
-        match store::is_folder_locked(&self.data) {
-            Ok(false) => CallError::NoHost(self.data.clone()),
-            Ok(true) => CallError::Unreachable(cause),
-            Err(error) => CallError::File(self.data.clone(), error),
+        match &self.0 {
+            // A failed connection does not prove that the host is stopped. A free lock does.
+            Target::Folder(data) => match store::is_folder_locked(data) {
+                Ok(false) => CallError::NoHost(format!("with the data folder {}", data.display())),
+                Ok(true) => CallError::Unreachable(cause),
+                Err(error) => CallError::File(data.clone(), error),
+            },
+            // Workers may run elsewhere. Their leases protect them from offline commands.
+            Target::Settings(config) if config.admin_url.is_empty() => {
+                CallError::NoHost(format!("here ({cause})"))
+            }
+            _ => CallError::Failed(format!("{cause}; check --admin-url")),
         }
+    }
+}
+
+/// A missing file counts as empty.
+fn read(path: PathBuf) -> Result<String, CallError> {
+    match std::fs::read_to_string(&path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(CallError::File(path, error)),
+        text => Ok(text.unwrap_or_default().trim().to_owned()),
     }
 }
 

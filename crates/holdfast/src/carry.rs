@@ -137,7 +137,7 @@ pub async fn remove(config: &Config, space: &str, delete: bool) -> Result<()> {
 }
 
 pub(crate) fn client(config: &Config) -> AdminClient {
-    AdminClient::new(&config.data)
+    AdminClient::from_config(config)
 }
 
 pub(crate) async fn open_database(config: &Config) -> Result<Database> {

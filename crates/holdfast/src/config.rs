@@ -7,6 +7,7 @@
 
 mod bucket;
 mod check;
+mod cluster;
 mod environment;
 mod error;
 mod file;
@@ -23,6 +24,7 @@ mod store;
 mod sync;
 
 pub use bucket::{BucketAddressing, BucketConfig, BucketConfigError};
+pub use cluster::{ClusterConfigError, LinkConfig, Role};
 pub use environment::Environment;
 pub use error::ConfigError;
 pub use files::FilesConfig;

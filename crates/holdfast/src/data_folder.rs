@@ -48,6 +48,9 @@ pub enum DataFolderError {
 
 /// Checks the folder, which need not exist yet. Changes nothing.
 pub(crate) fn check(config: &Config) -> Result<(), DataFolderError> {
+    if config.is_stateless() {
+        return Ok(());
+    }
     let folder = &config.data;
     check_writable(folder)?;
     // These may belong to the uid of an earlier start.
@@ -74,7 +77,7 @@ pub(crate) fn check(config: &Config) -> Result<(), DataFolderError> {
 /// Records the kind of store, once the database has proved to be the right one.
 pub(crate) fn record_store(config: &Config) -> Result<(), DataFolderError> {
     let file = config.data.join(STORE_FILE);
-    if !file.exists() {
+    if !config.is_stateless() && !file.exists() {
         private_file::write(&file, config.store_kind().as_bytes())?;
     }
     Ok(())

@@ -59,8 +59,8 @@ pub struct Database {
 }
 
 impl Database {
-    /// Opens the database that the settings name, and takes the data folder, which is made
-    /// if it isn't there: the host's key and token are in it in any case.
+    /// Opens the configured database. Creates and locks the data folder, unless the process is
+    /// stateless.
     ///
     /// # Errors
     /// [`DatabaseError`].
@@ -71,13 +71,14 @@ impl Database {
             let store = SqliteStore::open(&config.data).await.map_err(in_folder)?;
             return Ok(Database::of(store, None, false));
         };
-        let folder = lock_folder(&config.data).map_err(in_folder)?;
-        let store = PostgresStore::open(&options).await.map_err(told)?;
-        Ok(Database::of(store, Some(folder), true))
+        let folder = (!config.is_stateless()).then(|| lock_folder(&config.data));
+        let folder = folder.transpose().map_err(in_folder)?;
+        let store = PostgresStore::open(&options).await.map_err(with_remedy)?;
+        Ok(Database::of(store, folder, true))
     }
 
-    /// Opens the database that the settings name beside whoever has it open, to read it. In a data
-    /// folder all that is read is of one moment; what would write fails there.
+    /// Opens the configured database without locking the data folder. SQLite gives a read-only
+    /// snapshot.
     ///
     /// # Errors
     /// [`DatabaseError`].
@@ -87,7 +88,7 @@ impl Database {
             let reader = reader.map_err(|source| in_folder(config, source))?;
             return Ok(Database::of(reader.into_store(), None, false));
         };
-        let store = PostgresStore::open(&options).await.map_err(told)?;
+        let store = PostgresStore::open(&options).await.map_err(with_remedy)?;
         Ok(Database::of(store, None, true))
     }
 
@@ -132,7 +133,12 @@ impl Database {
         &self.recovery
     }
 
-    /// Closes it, and gives the data folder back.
+    /// Whether a worker's registration is current. That of a killed worker lasts for one lease.
+    pub(crate) async fn has_workers(&self) -> Result<bool, store::StoreError> {
+        Ok(self.is_shared && !self.store.cluster_snapshot().await?.workers.is_empty())
+    }
+
+    /// Closes the database and unlocks the data folder.
     pub async fn close(self) {
         self.store.close().await;
         drop(self.folder);
@@ -190,7 +196,7 @@ fn in_folder(config: &Config, source: OpenError) -> DatabaseError {
     DatabaseError::Folder { folder, source }
 }
 
-fn told(error: store::postgres::OpenError) -> DatabaseError {
+fn with_remedy(error: store::postgres::OpenError) -> DatabaseError {
     use store::StoreError::UnknownSchema;
     use store::postgres::OpenError::Store;
     match error {

@@ -10,12 +10,13 @@ use anyhow::{Result, anyhow, bail};
 use clap::ArgMatches;
 use tokio::runtime::Handle;
 
+use crate::admin_client::AdminClient;
 use crate::config::{Config, Environment, LimitReport, Loaded, Resources};
 use crate::database::Database;
-use crate::host::{HostError, listen};
 use crate::open_bucket::BesideHost;
 use crate::ownership::{Ownership, Purpose};
-use crate::{admin, data_folder, host_key};
+use crate::roles::{HostError, connect_to_worker, link_credentials, listen};
+use crate::{admin_access, data_folder, host_key};
 
 /// Longest time that one check may take.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -95,6 +96,7 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
                 "consistency",
                 "key",
                 "clock",
+                "cluster",
             ] {
                 report.skip(name)?;
             }
@@ -145,6 +147,7 @@ async fn storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Result<()>
     }
     report.line("key", bounded(Arc::clone(&parts).key(both_work)).await)?;
     report.line("clock", bounded(Arc::clone(&parts).clock()).await)?;
+    report.line("cluster", bounded(Arc::clone(&parts).cluster()).await)?;
     if let Some(parts) = Arc::into_inner(parts) {
         let _ = tokio::time::timeout(TIMEOUT, parts.close()).await;
     }
@@ -153,6 +156,10 @@ async fn storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Result<()>
 
 fn configuration(loaded: &Loaded) -> Result<Finding> {
     loaded.config.hosting()?;
+    loaded.config.check_cluster()?;
+    if !loaded.config.admin_token_file.is_empty() {
+        admin_access::token(&loaded.config)?;
+    }
     Ok(match loaded.unknown_variables.as_slice() {
         [] => Finding::Ok("valid; `holdfast config check` lists the settings".to_owned()),
         names => Finding::Warn(format!(
@@ -164,11 +171,15 @@ fn configuration(loaded: &Loaded) -> Result<Finding> {
 
 async fn ports(config: &Config) -> Result<Finding> {
     let mut bound = Vec::new();
-    for address in [config.listen, config.metrics_listen, config.admin_listen] {
+    let mut addresses = vec![config.metrics_listen, config.admin_listen];
+    addresses.extend(config.role.has_front().then_some(config.listen));
+    addresses.extend(config.has_link_port().then_some(config.link.listen));
+    for address in addresses {
         match listen(address).await {
             Ok(listener) => bound.push(listener),
             Err(HostError::Listen { source, .. }) if source.kind() == ErrorKind::AddrInUse => {
-                return Ok(match config.data.join(admin::ADDRESS_FILE).exists() {
+                drop(bound);
+                return Ok(match is_running(config).await {
                     true => Finding::Ok("in use, as expected while the host runs".to_owned()),
                     false => Finding::Warn(format!(
                         "{address} is in use: free it before the host starts, or choose another port"
@@ -181,7 +192,18 @@ async fn ports(config: &Config) -> Result<Finding> {
     Ok(Finding::Ok("available".to_owned()))
 }
 
+async fn is_running(config: &Config) -> bool {
+    let call =
+        AdminClient::from_config(config).send(hyper::Method::GET, "/admin/cluster", Vec::new());
+    matches!(tokio::time::timeout(TIMEOUT, call).await, Ok(Ok(_)))
+}
+
 async fn folder(config: Arc<Config>) -> Result<Finding> {
+    if config.is_stateless() {
+        return Ok(Finding::Ok(
+            "not used: this process writes no files".to_owned(),
+        ));
+    }
     data_folder::check(&config)?;
     let volume = rustix::fs::statvfs(data_folder::nearest_existing(&config.data))?;
     let free = volume.f_bavail.saturating_mul(volume.f_frsize) >> 20;
@@ -311,6 +333,29 @@ impl Storage {
             Some(skew @ store::ClockProblem::Skew(_)) => bail!(skew),
             Some(problem) => Ok(Finding::Warn(problem.to_string())),
         }
+    }
+
+    /// A front-end must reach every worker. Workers do not connect to each other.
+    async fn cluster(self: Arc<Self>) -> Result<Finding> {
+        let Some(database) = self.database.as_ref().filter(|it| it.is_shared()) else {
+            return Ok(Finding::Ok("no shared database to check".to_owned()));
+        };
+        let workers = database.store().cluster_snapshot().await?.workers;
+        if workers.is_empty() && !self.config.role.has_worker() {
+            return Ok(Finding::Warn(
+                "no worker is running: start one, or devices cannot sync".to_owned(),
+            ));
+        }
+        let mut text = format!("running workers: {}", workers.len());
+        if self.config.role.has_front() && !workers.is_empty() {
+            let credentials = link_credentials(&self.config)?;
+            let links = workers
+                .iter()
+                .map(|worker| connect_to_worker(&worker.info, &credentials));
+            futures::future::try_join_all(links).await?;
+            text += ", all reachable from here";
+        }
+        Ok(Finding::Ok(text))
     }
 
     async fn close(self) {

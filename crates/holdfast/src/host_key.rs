@@ -1,4 +1,4 @@
-//! The host key: made once, kept in a file, never quietly made anew (08 §2.3).
+//! The host key: created once, stored in a file, never silently replaced (08 §2.3).
 //!
 //! A new key is a new host to every device, so a key that has gone missing
 //! beside data is an error to be put right by hand, and so is a key that is not
@@ -164,24 +164,25 @@ fn foreign_access(metadata: &Metadata) -> u32 {
     }
 }
 
-/// Opens the host key where there is one: what `holdfast key` prints the DID of.
+/// The DID of an existing host key.
 pub fn did_in(path: &Path) -> Result<Did, HostKeyError> {
-    match read(path)? {
-        Some(seed) => Ok(key_of(&seed).did()),
-        None => Err(HostKeyError::Missing {
-            path: path.to_owned(),
-        }),
-    }
+    Ok(key_of(&read_existing(path)?).did())
 }
 
-/// What the host of this key seals its documents in the bucket with (08 §14.2).
+/// The secret that encrypts the host's documents in the bucket (08 §14.2).
 pub fn bucket_secret_in(path: &Path) -> Result<BucketSecret, HostKeyError> {
-    match read(path)? {
-        Some(seed) => Ok(BucketSecret::of_host(&seed)),
-        None => Err(HostKeyError::Missing {
-            path: path.to_owned(),
-        }),
-    }
+    Ok(BucketSecret::of_host(&read_existing(path)?))
+}
+
+/// A secret that all processes of the host share, independent for each `label`.
+pub(crate) fn derive_secret(path: &Path, label: &str) -> Result<[u8; 32], HostKeyError> {
+    Ok(derive::hkdf(&read_existing(path)?, label))
+}
+
+fn read_existing(path: &Path) -> Result<[u8; SEED_BYTES], HostKeyError> {
+    read(path)?.ok_or_else(|| HostKeyError::Missing {
+        path: path.to_owned(),
+    })
 }
 
 /// When the key was made.

@@ -2,6 +2,7 @@
 //! whole, what its operator asks of it.
 
 pub mod admin;
+pub mod admin_access;
 pub mod admin_client;
 pub mod bucket_check;
 pub mod bucket_pause;
@@ -14,7 +15,6 @@ pub mod database;
 pub mod doctor;
 pub mod explain;
 pub mod export;
-pub mod host;
 pub mod host_key;
 pub mod import;
 pub mod load;
@@ -25,6 +25,7 @@ pub mod pretty_json;
 mod private_file;
 pub mod replay;
 pub mod restore;
+pub mod roles;
 pub mod telemetry;
 pub mod verify;
 

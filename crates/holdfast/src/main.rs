@@ -1,9 +1,9 @@
 //! The binary: its commands.
 
+mod serve;
 mod try_out;
 
 use std::io::Write;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -11,13 +11,11 @@ use anyhow::{Context, Result, bail};
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use holdfast::admin::{self, CarriedView};
 use holdfast::config::{
-    Config, ConfigArgs, Environment, HostingConfig, LimitReport, Loaded, Resources,
-    raise_descriptor_limit,
+    Config, ConfigArgs, Environment, Loaded, Resources, raise_descriptor_limit,
 };
-use holdfast::host::{Failure, Host, LinkKind};
 use holdfast::{
     bucket_check, bucket_pause, carry, database, doctor, explain, export, host_key, import, load,
-    replay, restore, telemetry, verify,
+    replay, restore, verify,
 };
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -32,7 +30,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Run the host until it is told to stop (SIGTERM, or Ctrl-C)
-    Serve(ConfigArgs),
+    Serve(serve::ServeArgs),
     /// Check the configuration, key, database, bucket, clock and process limits that `serve` would use
     Doctor(ConfigArgs),
     /// Which spaces the host holds
@@ -44,7 +42,9 @@ enum Command {
     /// The bucket
     Bucket(BucketArgs),
     /// Print the host's DID, which devices pin
-    Key(ConfigArgs),
+    Key(KeyArgs),
+    /// Print the bearer token of the admin API
+    AdminToken(ConfigArgs),
     /// Bring the schema of the Postgres database that `store.url` names up to date
     Migrate(MigrateArgs),
     /// Have the database know the spaces that the bucket has; the host reads them back
@@ -65,6 +65,15 @@ enum Command {
     Try(try_out::TryArgs),
     /// Write to a host at a steady rate, measure latency, and read everything back
     Load(load::LoadArgs),
+}
+
+#[derive(Args)]
+struct KeyArgs {
+    /// Create the host key file if it does not exist, for example to store it in a Secret
+    #[arg(long)]
+    create: bool,
+    #[command(flatten)]
+    config: ConfigArgs,
 }
 
 #[derive(Args)]
@@ -183,7 +192,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
         .build()?;
     let innermost = innermost(matches);
     match cli.command {
-        Command::Serve(_) => runtime.block_on(serve(innermost)),
+        Command::Serve(args) => runtime.block_on(serve::run(&args, innermost)),
         Command::Doctor(_) => {
             let is_healthy = runtime.block_on(doctor::run(innermost, &mut std::io::stdout()));
             // A check that timed out may still be blocked in a system call.
@@ -206,8 +215,21 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             let config = settings(innermost)?.config;
             runtime.block_on(bucket_command(command, &config))
         }
-        Command::Key(_) => {
-            let did = host_key::did_in(&settings(innermost)?.config.host_key_file())?;
+        Command::AdminToken(_) => {
+            say(&format!(
+                "{}\n",
+                holdfast::admin_access::token(&settings(innermost)?.config)?
+            ))?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::Key(args) => {
+            let file = settings(innermost)?.config.host_key_file();
+            if args.create {
+                let mut seed = [0; 32];
+                getrandom::fill(&mut seed)?;
+                host_key::open_or_make(&file, &host_key::KeptData::default(), &seed)?;
+            }
+            let did = host_key::did_in(&file)?;
             say(&format!("{did}\n"))?;
             Ok(ExitCode::SUCCESS)
         }
@@ -349,84 +371,6 @@ async fn import_command(args: &import::ImportArgs, loaded: &Loaded) -> Result<Ex
         false => "Start the host (`holdfast serve`): it takes them in.\n",
     })?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// Runs the host until a signal, then stops it in order.
-async fn serve(matches: &ArgMatches) -> Result<ExitCode> {
-    let mut loaded = Loaded::load(matches, &Environment::of_process())?;
-    telemetry::init(&loaded.config.log)?;
-    for (_, report) in loaded.fit(Resources::detect()) {
-        match report? {
-            LimitReport::Sufficient(text) => tracing::info!("{text}"),
-            LimitReport::Insufficient(text) => tracing::warn!("{text}"),
-        }
-    }
-    for variable in &loaded.unknown_variables {
-        tracing::warn!(
-            variable,
-            "a variable begins with HOLDFAST_ and is no setting"
-        );
-    }
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut host = tokio::select! {
-        started = Host::start(&loaded.config, LinkKind::Channel) => started?,
-        // It may stand by for another process for as long as that lives.
-        _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
-        _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
-    };
-    say(&format!(
-        "{}Serving on ws://{}/peer#{}\nMetrics on http://{}/metrics\n{}\n",
-        if host.is_new() {
-            "A new host: its key was made just now. Keep a copy of the host key file.\n"
-        } else {
-            ""
-        },
-        host.listening(),
-        host.did(),
-        host.metrics_listening(),
-        hosting_notice(&loaded.config.hosting, host.listening()),
-    ))?;
-    loop {
-        let failure = tokio::select! {
-            _ = terminate.recv() => break,
-            _ = interrupt.recv() => break,
-            failure = host.failure() => failure,
-        };
-        if let Failure::Fatal(why) = failure {
-            tracing::error!(why, "the host can't go on");
-            break;
-        }
-        host = tokio::select! {
-            restarted = Box::pin(host.restart(&loaded.config)) => restarted?,
-            // The next start resumes the recovery.
-            _ = terminate.recv() => return Ok(ExitCode::FAILURE),
-            _ = interrupt.recv() => return Ok(ExitCode::FAILURE),
-        };
-    }
-    tracing::info!("stopping");
-    let is_broken = host.broken().is_some();
-    if !host.stop().await {
-        tracing::error!("stopped with versions that are in the database and not yet in the bucket");
-        return Ok(ExitCode::FAILURE);
-    }
-    tracing::info!("stopped; the bucket has everything");
-    Ok(if is_broken {
-        ExitCode::FAILURE
-    } else {
-        ExitCode::SUCCESS
-    })
-}
-
-/// Tells the operator whether apps can subscribe, and at which address.
-fn hosting_notice(hosting: &HostingConfig, address: SocketAddr) -> String {
-    if hosting.is_free_for_all() {
-        format!("Hosting is free for apps on this machine. In the app, enter http://{address}")
-    } else if hosting.enabled {
-        format!("Hosting is on. In the app, enter the https URL that leads to http://{address}")
-    } else {
-        "Hosting is off, so apps cannot subscribe. Set `hosting.enabled` to turn it on.".to_owned()
-    }
 }
 
 /// Migrates, and says from where to where.

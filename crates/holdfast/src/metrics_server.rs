@@ -47,8 +47,8 @@ pub type ReadyCheck = Arc<dyn Fn() -> Result<(), NotReady> + Send + Sync>;
 pub(crate) struct LateRoutes(Arc<OnceLock<Router>>);
 
 impl LateRoutes {
-    /// There they are.
-    pub(crate) fn come(&self, routes: Router) {
+    /// Installs the routes.
+    pub(crate) fn set(&self, routes: Router) {
         // Once there, they stay.
         let _ = self.0.set(routes);
     }

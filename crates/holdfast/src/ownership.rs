@@ -3,20 +3,26 @@
 //! A database gets a random id on first use, and the bucket records that id. Backups and standbys
 //! share the id; a database or bucket selected by a wrong setting does not.
 
+use std::time::Duration;
+
 use bucket::{Bucket, OWNER_KEY};
 use futures::StreamExt;
 use minca_record::hex;
 use minca_record::signing::SigningKey;
 use serde::Deserialize;
 use serde_json::json;
+use store::{Holder, Shard, TakeLease};
 
 use crate::config::Config;
 use crate::data_folder;
 use crate::database::{Database, DatabaseError};
-use crate::host::{HostError, random};
 use crate::host_key::{self, HOST_DID_FACT, KeptData, Made};
+use crate::roles::{HostError, random};
 
 const DATABASE_ID_FACT: &str = "database-id";
+
+/// How often a process checks whether another one has finished the first claim.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a database and a bucket must not be used together.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +47,7 @@ pub enum Mismatch {
     EmptyDatabase,
     /// The bucket is empty and the database is not.
     #[error(
-        "the bucket is empty, but the database has spaces that were backed up to a bucket: check \
+        "the bucket is empty, but the database is already used with a bucket: check \
          `bucket.url` or `bucket.folder`, and that its volume is mounted. Only if the previous bucket is \
          permanently lost, run `holdfast verify --repair`"
     )]
@@ -91,6 +97,10 @@ impl Ownership {
         bucket: Option<&Bucket>,
     ) -> Result<Self, HostError> {
         let mut found = Self::default();
+        // Reads in the opposite order of a concurrent claim's writes.
+        if let Some(database) = database {
+            found.did = database.store().host_fact(HOST_DID_FACT).await?;
+        }
         if let Some(bucket) = bucket {
             let record = bucket.get_owner().await?;
             let record = record.map(|bytes| serde_json::from_slice(&bytes));
@@ -99,7 +109,6 @@ impl Ownership {
         }
         if let Some(store) = database.map(Database::store) {
             found.database_id = store.host_fact(DATABASE_ID_FACT).await?;
-            found.did = store.host_fact(HOST_DID_FACT).await?;
             found.has_spaces = !store.carried(None, 1).await?.is_empty();
         }
         if let Some(bucket) = bucket.filter(|_| !found.has_spaces)
@@ -130,7 +139,9 @@ impl Ownership {
         if needs_restore && purpose == Purpose::Serve {
             return Err(Mismatch::EmptyDatabase);
         }
-        let had_bucket = self.has_spaces && self.database_id.is_some();
+        // Even without spaces, another process may be serving a shared database.
+        let is_in_use = self.has_spaces || (config.uses_postgres() && self.did.is_some());
+        let had_bucket = is_in_use && self.database_id.is_some();
         if had_bucket
             && self.record.is_none()
             && !self.bucket_has_data
@@ -150,6 +161,11 @@ impl Ownership {
         }
     }
 
+    /// Whether the database has been used and the bucket has lost its owner record.
+    pub(crate) fn lacks_record(&self) -> bool {
+        self.did.is_some() && self.record.is_none()
+    }
+
     fn is_claimed(&self) -> bool {
         let both = self.record.as_ref().zip(self.database_id.as_ref());
         both.is_some_and(|(record, id)| record.database == *id)
@@ -159,6 +175,26 @@ impl Ownership {
 /// Runs the checks, opens the host key (creating it for a new host) and ties the three together.
 /// Safe to repeat after a crash at any step.
 pub(crate) async fn claim(
+    config: &Config,
+    database: &Database,
+    bucket: &Bucket,
+    purpose: Purpose,
+) -> Result<(SigningKey, Made), HostError> {
+    let (store, holder) = (database.store(), Holder(random()?));
+    let ttl = Duration::from_secs(config.lease_seconds.into());
+    // The first shard's lease serializes first starts, so that one key and one bucket win.
+    while database.is_shared() && store.host_fact(HOST_DID_FACT).await?.is_none() {
+        if let TakeLease::Taken(lease) = store.take_lease(Shard(0), holder, ttl).await? {
+            let claimed = check_and_record(config, database, bucket, purpose).await;
+            store.release_lease(&lease).await?;
+            return claimed;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    check_and_record(config, database, bucket, purpose).await
+}
+
+async fn check_and_record(
     config: &Config,
     database: &Database,
     bucket: &Bucket,
@@ -181,7 +217,9 @@ pub(crate) async fn claim(
         let record = json!({ "v": 1, "store": config.store_kind(), "database": id, "host": did });
         bucket.put_owner(record.to_string()).await?;
     }
-    store.keep_host_fact(HOST_DID_FACT, &did).await?;
+    if store.keep_host_fact(HOST_DID_FACT, &did).await? != did {
+        return Err(host_key::HostKeyError::OtherHost { path: key_file }.into());
+    }
     data_folder::record_store(config).map_err(DatabaseError::from)?;
     Ok((key, made))
 }

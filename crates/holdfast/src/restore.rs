@@ -26,20 +26,20 @@ const PAGE: usize = 500;
 /// How often a process checks whether another one has finished the recovery.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What a restore came to.
+/// The result of a restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Restored {
-    /// Spaces that the bucket lists as held.
+    /// Spaces that the bucket lists as hosted.
     pub listed: u64,
-    /// Those of them that are to be read back since now.
+    /// Listed spaces that were scheduled for restore.
     pub lost: u64,
-    /// Spaces whose deletion was under way, which the host goes on with.
+    /// Spaces whose interrupted deletion will be resumed.
     pub deleting: u64,
     /// Spaces that the operator removed after the database's state. Their rows are kept.
     pub released: u64,
     /// Subscriptions that the bucket has.
     pub subscriptions: u64,
-    /// Those of them that the database lacked, or knew as they were before.
+    /// Subscriptions that were missing or outdated in the database.
     pub lost_subscriptions: u64,
     /// Records of spaces and of subscriptions in the bucket that can't be read.
     pub unreadable: u64,
@@ -49,7 +49,7 @@ pub struct Restored {
 /// if `all` is set, and merges subscriptions.
 ///
 /// # Errors
-/// What stands in the way, in words for the operator.
+/// Workers are running, or the database, bucket or host key cannot be used.
 pub async fn run(config: &Config, all: bool) -> Result<Restored> {
     let database = Database::open(config).await?;
     let restored = restore(config, &database, all).await;
@@ -58,6 +58,7 @@ pub async fn run(config: &Config, all: bool) -> Result<Restored> {
 }
 
 async fn restore(config: &Config, database: &Database, all: bool) -> Result<Restored> {
+    ensure_no_workers(database).await?;
     let bucket = open_bucket(config).await?;
     if bucket.is_empty().await? {
         bail!("there is nothing in the bucket");
@@ -67,6 +68,17 @@ async fn restore(config: &Config, database: &Database, all: bool) -> Result<Rest
         Some(restored) => Ok(restored),
         None => merge(config, database, &bucket, all).await,
     }
+}
+
+/// Refuses a command that needs the shards' leases while workers run.
+pub(crate) async fn ensure_no_workers(database: &Database) -> Result<()> {
+    if database.has_workers().await? {
+        bail!(
+            "workers are running on this database, so nothing was changed: stop them and retry. \
+             A killed worker counts as running until `lease-seconds` have passed"
+        );
+    }
+    Ok(())
 }
 
 /// Recovers the database if it is older than the bucket, or waits for the process that does, and
@@ -317,7 +329,7 @@ impl<'a> Merge<'a> {
                 }
                 Err(BucketError::NotFound) => {
                     count +=
-                        u64::from(go_on_deleting(self.store, self.lease(&space), space).await?);
+                        u64::from(resume_deletion(self.store, self.lease(&space), space).await?);
                 }
                 // The space was hosted again after an interrupted deletion.
                 Ok(_) => self.bucket.delete_purge_record(&space).await?,
@@ -330,16 +342,15 @@ impl<'a> Merge<'a> {
     }
 }
 
-/// In the place of the constitution of a space that nobody will open.
-const NOTHING: &[u8] = b"{}";
+/// The constitution of a row that exists only to be deleted.
+const PLACEHOLDER: &[u8] = b"{}";
 
-/// Has a database that was lost know of a deletion that was under way; false where the space is
-/// held.
-async fn go_on_deleting(store: &dyn Store, lease: &Lease, space: ContentId) -> Result<bool> {
+/// Records an interrupted deletion in the database. False if the space is hosted.
+async fn resume_deletion(store: &dyn Store, lease: &Lease, space: ContentId) -> Result<bool> {
     let row = LostSpace {
         space: NewSpace {
             space,
-            constitution: NOTHING.to_vec(),
+            constitution: PLACEHOLDER.to_vec(),
             read_key: None,
         },
         revision: 0,
@@ -348,7 +359,7 @@ async fn go_on_deleting(store: &dyn Store, lease: &Lease, space: ContentId) -> R
     };
     store.carry_lost(lease, &[row], false).await?;
     let opened = store.open(&space).await?;
-    if opened.is_some_and(|opened| opened.constitution == NOTHING) {
+    if opened.is_some_and(|opened| opened.constitution == PLACEHOLDER) {
         store.stop_carrying(lease, &space).await?;
     }
     Ok(store.begin_deleting(lease, &space).await?)

@@ -15,9 +15,9 @@ use clap::{Args, Parser};
 use holdfast::admin::{CarriedView, CarryRequest};
 use holdfast::admin_client::{AdminClient, CallError};
 use holdfast::config::{Config, ConfigArgs, Environment, Loaded};
-use holdfast::host::{Host, LinkKind};
 use holdfast::host_key;
 use holdfast::open_bucket::BesideHost;
+use holdfast::roles::{Host, LinkKind};
 use hyper::Method;
 use member::hosts::call::HostClient;
 use member::hosts::trying::Trial;
@@ -46,7 +46,7 @@ pub(crate) struct TryArgs {
 
 /// Tries it out and tells how it went.
 pub(crate) async fn run(args: TryArgs, loaded: &Loaded) -> Result<ExitCode> {
-    match AdminClient::new(&loaded.config.data)
+    match AdminClient::from_config(&loaded.config)
         .call::<Vec<CarriedView>>(Method::GET, "/admin/carried", Vec::new())
         .await
     {
@@ -106,7 +106,7 @@ async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Resu
     let did = host_key::did_in(&config.host_key_file())?;
     let url = NodeUrl::parse(&format!("ws://{listening}/peer#{did}"))
         .with_context(|| format!("a device on this machine can't dial {listening}"))?;
-    let client = || AdminClient::new(&config.data);
+    let client = || AdminClient::from_config(config);
     let given = RefCell::new(None);
     let mut out = std::io::stdout();
     let mut teller = Teller::new(&mut out);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use holdfast::space_file;
 use hosting::subscription::{Carry, Subscription, SubscriptionId};
 use minca_record::constitution::Visibility;

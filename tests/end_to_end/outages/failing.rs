@@ -3,7 +3,7 @@
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use holdfast::host::LinkKind;
+use holdfast::roles::LinkKind;
 use member::client::Connection;
 use member::identity::Account;
 use member::replica::Replica;

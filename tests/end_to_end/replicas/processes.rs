@@ -3,7 +3,7 @@
 use hosting::subscription::SubscriptionId;
 use member::client::{Connection, Options};
 use minca_record::derive::identity_key;
-use store::{Shard, Subscriptions};
+use store::Subscriptions;
 
 use super::{LEASE_SECONDS, Site, connect, device, found_at, host, send, store, until, write};
 use crate::kills::kills;
@@ -20,7 +20,7 @@ async fn what_one_was_asked_the_other_knows_and_a_copy_sent_there_changes_nothin
     assert_eq!(send(&second, describe).await.body, described.body);
 
     for (one, other) in [(&first, &second), (&second, &first)] {
-        let mut subscriber = site.subscriber(host(one), Shard(0)).await;
+        let mut subscriber = site.subscriber(host(one), site.shard(0)).await;
         let attach = subscriber.attach();
         let attached = subscriber.ask(one, &attach).await;
         assert!(attached.is_carrying);
@@ -53,9 +53,9 @@ async fn what_one_was_asked_the_other_knows_and_a_copy_sent_there_changes_nothin
 async fn a_space_is_served_at_one_until_the_last_who_asks_for_it_ends_that_at_the_other() {
     let site = Site::prepare().await;
     let [first, second] = site.start_two().await;
-    let mut founder = site.subscriber(host(&first), Shard(0)).await;
-    let mut friend = site.subscriber(host(&first), Shard(1)).await;
-    let space = site.found_in(Shard(1), &founder.account);
+    let mut founder = site.subscriber(host(&first), site.shard(0)).await;
+    let mut friend = site.subscriber(host(&first), site.shard(1)).await;
+    let space = site.found_in(site.shard(1), &founder.account);
     for (subscriber, served) in [(&mut founder, &first), (&mut friend, &second)] {
         let attach = subscriber.attach();
         subscriber.ask(&first, &attach).await;
@@ -91,27 +91,15 @@ async fn a_space_is_served_at_one_until_the_last_who_asks_for_it_ends_that_at_th
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_stands_by_stops_when_it_is_told_to() {
-    let site = Site::prepare().await;
-    let _first = site.start("first", LEASE_SECONDS).serves();
-    let second = site.start("second", LEASE_SECONDS);
-    until("the second stands by", async || {
-        second.logged().contains("waiting for one to run out")
-    })
-    .await;
-    assert!(second.stop());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn when_one_is_killed_the_other_looks_after_subscriptions_and_serves_all_spaces() {
     let site = Site::prepare().await;
-    // The first looks after subscriptions, since it has the first shard.
+    // The first looks after subscriptions, since it is the leader.
     let [first, second] = site.start_two().await;
-    let mut subscriber = site.subscriber(host(&first), Shard(0)).await;
+    let mut subscriber = site.subscriber(host(&first), site.shard(0)).await;
     let attach = subscriber.attach();
     subscriber.ask(&second, &attach).await;
     let account = subscriber.account.clone();
-    let spaces = [0, 1].map(|shard| site.found_in(Shard(shard), &account));
+    let spaces = [0, 1].map(|shard| site.found_in(site.shard(shard), &account));
     subscriber.pass(&spaces);
     subscriber.sync_carry_space(&first).await;
     let [mut at_first, mut at_second] = spaces.each_ref().map(|space| device(&account, space));
@@ -120,14 +108,11 @@ async fn when_one_is_killed_the_other_looks_after_subscriptions_and_serves_all_s
     write(&mut to_first, &mut at_first, "at the first").await;
     write(&mut to_second, &mut at_second, "at the second").await;
     for (space, other) in spaces.iter().zip([&second, &first]) {
-        let mut device = device(&account, space);
-        let refused = Connection::open(&other.url, &mut device, Options::default()).await;
-        let refused = refused.err().unwrap().to_string();
-        assert!(refused.contains("1013"), "{refused}");
+        assert_eq!(texts(&found_at(other, &account, space).await).len(), 1);
     }
 
     // The first swept by now, and does again in an hour. The second would at once, if it did at all.
-    let mut late = site.subscriber(host(&first), Shard(1)).await;
+    let mut late = site.subscriber(host(&first), site.shard(1)).await;
     let attach = late.attach();
     late.ask(&second, &attach).await;
     let lapsed = SubscriptionId::Account(identity_key(&[7; 32]).did());
@@ -169,11 +154,11 @@ async fn when_one_is_killed_the_other_looks_after_subscriptions_and_serves_all_s
 async fn one_that_stood_still_while_the_other_took_over_changes_nothing_any_more() {
     let site = Site::prepare().await;
     let [mut first, second] = site.start_two().await;
-    let mut subscriber = site.subscriber(host(&first), Shard(0)).await;
+    let mut subscriber = site.subscriber(host(&first), site.shard(0)).await;
     let attach = subscriber.attach();
     subscriber.ask(&first, &attach).await;
     let account = subscriber.account.clone();
-    let space = site.found_in(Shard(0), &account);
+    let space = site.found_in(site.shard(0), &account);
     subscriber.pass(std::slice::from_ref(&space));
     subscriber.sync_carry_space(&first).await;
     let mut member = device(&account, &space);
@@ -186,7 +171,7 @@ async fn one_that_stood_still_while_the_other_took_over_changes_nothing_any_more
     let mut other = device(&account, &space);
     let mut to_other = connect(&second, &mut other).await;
     write(&mut to_other, &mut other, "meanwhile").await;
-    let mut newcomer = site.subscriber(host(&second), Shard(0)).await;
+    let mut newcomer = site.subscriber(host(&second), site.shard(0)).await;
     let attach = newcomer.attach();
     assert!(newcomer.ask(&second, &attach).await.is_carrying);
     let kept = site.kept(&newcomer.id).await;
@@ -194,9 +179,13 @@ async fn one_that_stood_still_while_the_other_took_over_changes_nothing_any_more
     first.go_on();
     let ended = connection.drive(&mut member, WAIT, |_| false).await;
     let ended = ended.unwrap_err().to_string();
-    assert!(ended.contains("1013"), "{ended}");
+    assert!(ended.contains("1001") || ended.contains("1013"), "{ended}");
     assert!(!member.holdings().is_stored_by(&late.id(), &host(&second)));
-    until("it ends", async || first.has_ended()).await;
+    until("it owns a shard again", async || {
+        super::metric(&second, "minca_host_shards").await == 1
+    })
+    .await;
+    assert!(!first.has_ended());
     assert_eq!(site.kept(&newcomer.id).await, kept);
 
     let mut connection = connect(&second, &mut member).await;
@@ -208,33 +197,30 @@ async fn one_that_stood_still_while_the_other_took_over_changes_nothing_any_more
 }
 
 /// Processes take turns: one serves, and is killed as soon as a device heard of it that something is
-/// stored; the next one waits for its leases meanwhile.
+/// stored; the next one takes over when its leases expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_stored_the_instant_before_a_kill_the_next_process_has() {
-    const LEASE_SECONDS: u32 = 5;
     let site = Site::prepare().await;
     let mut serving = site.start("first", LEASE_SECONDS).serves();
-    let mut subscriber = site.subscriber(host(&serving), Shard(0)).await;
+    let mut subscriber = site.subscriber(host(&serving), site.shard(0)).await;
     let attach = subscriber.attach();
     subscriber.ask(&serving, &attach).await;
     let account = subscriber.account.clone();
     for round in 0..kills() / 6 {
         // A pass, which nobody may have read yet.
-        let next = site.start(&format!("{round} a"), LEASE_SECONDS);
-        let space = site.found_in(Shard(1), &account);
+        let space = site.found_in(site.shard(1), &account);
         let passes = subscriber.pass(std::slice::from_ref(&space));
         let mut connection = connect(&serving, &mut subscriber.carry).await;
         store(&mut connection, &mut subscriber.carry, &passes[0]).await;
         serving.kill();
         connection.drop_silently(&mut subscriber.carry);
-        serving = next.serves();
+        serving = site.start(&format!("{round} a"), LEASE_SECONDS).serves();
 
-        let next = site.start(&format!("{round} b"), LEASE_SECONDS);
         let mut writer = device(&account, &space);
         let mut connection = connect(&serving, &mut writer).await;
         write(&mut connection, &mut writer, "stored").await;
         serving.kill();
-        serving = next.serves();
+        serving = site.start(&format!("{round} b"), LEASE_SECONDS).serves();
         let found = found_at(&serving, &account, &space).await;
         assert_eq!(texts(&found), ["stored"]);
     }
@@ -245,11 +231,13 @@ async fn what_was_stored_the_instant_before_a_kill_the_next_process_has() {
 async fn one_process_serves_a_space_as_soon_as_the_other_has_stored_its_pass() {
     let site = Site::prepare().await;
     let [first, second] = site.start_two().await;
-    let mut subscriber = site.subscriber(host(&first), Shard(0)).await;
+    let mut subscriber = site.subscriber(host(&first), site.shard(0)).await;
     let attach = subscriber.attach();
     subscriber.ask(&second, &attach).await;
     let account = subscriber.account.clone();
-    let spaces: Vec<_> = (0..30).map(|_| site.found_in(Shard(1), &account)).collect();
+    let spaces: Vec<_> = (0..30)
+        .map(|_| site.found_in(site.shard(1), &account))
+        .collect();
     let mut carry = connect(&first, &mut subscriber.carry).await;
     for space in &spaces {
         let mut member = device(&account, space);

@@ -14,7 +14,7 @@ use testkit::{eventually, eventually_eq};
 use super::ROLLBACKS;
 use crate::kit::{WAIT, body, found, metrics_at, now, replica};
 use crate::postgres::divide;
-use crate::served::{LOG, Process, Served, holdfast};
+use crate::served::{LOG, Served, holdfast};
 
 struct Deployment {
     host: Served,
@@ -158,17 +158,19 @@ async fn backed_up_versions_and_spaces_are_recovered_without_a_device() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_host_survives_a_database_outage_and_takes_over() {
+async fn a_second_process_survives_a_database_outage_and_takes_over() {
     let mut deployment = Deployment::start(&["--lease-seconds=5"]).await;
     let (active, folder) = (deployment.folder.path(), tempfile::tempdir().unwrap());
     std::fs::copy(active.join("host.key"), folder.path().join("host.key")).unwrap();
     let url = format!("--store-url={}", deployment.server.url());
     let bucket = format!("--bucket-folder={}", active.join("bucket").display());
-    let standby = Process::start(folder.path(), &[&url, &bucket, "--lease-seconds=5"]);
-    eventually!(standby.logged().contains("hold all leases"));
+    let mut device = deployment.add_space().await;
+    let second = Served::start(folder.path(), &[&url, &bucket, "--lease-seconds=5"]);
     deployment.server.crash();
     deployment.host.kill();
-    eventually!(standby.logged().contains("start-up failed"));
+    deployment.host = second;
     deployment.server.start_again();
-    standby.serves();
+    device.create("app.note", body("text"), now()).unwrap();
+    deployment.resync(&mut device).await;
+    deployment.assert_rollbacks(0).await;
 }

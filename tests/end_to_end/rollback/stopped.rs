@@ -1,7 +1,7 @@
 //! A SQLite backup is put back while the host is stopped.
 
-use holdfast::host::{Host, HostError, LinkKind};
 use holdfast::restore;
+use holdfast::roles::{Host, HostError, LinkKind};
 use member::client::{Connection, Options};
 use member::identity::Account;
 use member::randomness::SystemRandomness;

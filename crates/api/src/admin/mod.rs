@@ -40,7 +40,7 @@ pub use subscription_views::{
 };
 pub use subscriptions::{PaidUntilRequest, QuotaRequest};
 pub use suspended::{SuspendedKind, SuspendedView};
-pub use token::{ADDRESS_FILE, AdminToken, TOKEN_FILE};
+pub use token::AdminToken;
 
 /// The maximum number of entries in a response.
 const PAGE: usize = 500;

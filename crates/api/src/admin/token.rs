@@ -1,48 +1,35 @@
-//! The token that every call of the operator shows.
+//! Bearer authentication of the admin API.
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
-use minca_record::base64url;
 
 use super::error::AdminError;
 
-/// The token's file in the data folder.
-pub const TOKEN_FILE: &str = "admin.token";
-
-/// Beside it, the address that calls go to: for as long as a host runs, or until the next one does where
-/// it was killed.
-pub const ADDRESS_FILE: &str = "admin.address";
-
-/// What a call must show. Drawn anew at every start.
+/// The bearer token that every request must carry.
 #[derive(Clone)]
 pub struct AdminToken(String);
 
 impl AdminToken {
-    /// Encodes `secret` as a token.
-    pub fn new(secret: [u8; 32]) -> AdminToken {
-        AdminToken(base64url::encode(&secret))
+    /// Accepts requests that carry `token`, which must not be empty.
+    pub fn new(token: String) -> AdminToken {
+        AdminToken(token)
     }
 
-    /// The bearer token.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-
-    /// Whether a request shows it. Compared in a time that tells nothing.
-    fn is_shown(&self, headers: &HeaderMap) -> bool {
-        let shown = headers
+    /// Compares in constant time.
+    fn matches(&self, headers: &HeaderMap) -> bool {
+        let presented = headers
             .get(header::AUTHORIZATION)
             .and_then(|value| value.to_str().ok());
-        let shown = shown
+        let presented = presented
             .and_then(|value| value.strip_prefix("Bearer "))
             .unwrap_or_default();
-        let differences = shown
+        let differences = presented
             .bytes()
             .zip(self.0.bytes())
             .fold(0, |sum, (a, b)| sum | (a ^ b));
-        shown.len() == self.0.len() && differences == 0
+        presented.len() == self.0.len() && differences == 0
     }
 }
 
@@ -52,9 +39,9 @@ pub(super) async fn check(
     request: Request,
     next: Next,
 ) -> Result<Response, AdminError> {
-    if token.is_shown(request.headers()) {
+    if token.matches(request.headers()) {
         return Ok(next.run(request).await);
     }
-    let why = format!("expected the token of the data folder's {TOKEN_FILE} as a bearer");
+    let why = "expected the bearer token that `holdfast admin-token` prints".to_owned();
     Err(AdminError::new(StatusCode::UNAUTHORIZED, why))
 }

@@ -14,8 +14,8 @@ use super::settings::Config;
 pub(super) const FILE_VARIABLE: &str = "HOLDFAST_CONFIG";
 
 /// Prefixes of the settings that select data or restrict access.
-const RESERVED: [&str; 7] = [
-    "BUCKET", "CONFIG", "DATA", "HOST_KEY", "HOSTING", "PROXY", "STORE",
+const RESERVED: [&str; 9] = [
+    "ADMIN", "BUCKET", "CONFIG", "DATA", "HOST_KEY", "HOSTING", "LINK", "PROXY", "STORE",
 ];
 
 /// Whether Kubernetes sets this variable for a Service named `holdfast` or `holdfast-…`.

@@ -150,6 +150,7 @@ impl Loaded {
                 got: error.message().to_owned(),
             })?;
         config.apply_hosting_defaults(|key| sources.get(key) == Some(&Source::Default));
+        config.apply_cluster_defaults(|key| sources.get(key) == Some(&Source::Default));
         Ok(Self {
             config,
             file: path,
@@ -223,8 +224,9 @@ fn check_filled(table: &Table, sources: &BTreeMap<String, Source>) -> Result<(),
 }
 
 const LEAST_LEASE_SECONDS: i64 = 5;
-/// One to commit on, another to renew the lease on meanwhile.
-const CONNECTIONS: std::ops::RangeInclusive<i64> = 2..=1_000;
+/// At least one beside those reserved for leases and notifications.
+const CONNECTIONS: std::ops::RangeInclusive<i64> =
+    store::postgres::RESERVED_CONNECTIONS as i64 + 1..=1_000;
 const SEGMENT_BYTES: std::ops::RangeInclusive<i64> = 4_096..=67_108_864;
 
 /// All numbers we have but one count something there must be at least one of.
@@ -277,6 +279,15 @@ fn check_texts(table: &Table, sources: &BTreeMap<String, Source>) -> Result<(), 
         &is_filter,
     )?;
     check("proxy.header", "the name of a header", &is_header)?;
+    check(
+        "admin-url",
+        "a URL such as `http://10.0.0.5:4442`",
+        &|text| {
+            text.is_empty()
+                || reqwest::Url::parse(text)
+                    .is_ok_and(|url| matches!(url.scheme(), "http" | "https"))
+        },
+    )?;
     check_secrets(table, sources)
 }
 

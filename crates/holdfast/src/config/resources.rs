@@ -4,6 +4,7 @@
 use rustix::process::{Resource, getrlimit, setrlimit};
 use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
 
+use super::cluster::Role;
 use super::load::{Loaded, Source};
 use super::settings::{Config, cores};
 
@@ -84,8 +85,10 @@ fn memory_limit() -> Option<u64> {
 /// A setting that consumes memory.
 struct Budget {
     key: &'static str,
-    /// Bytes of memory per unit of the setting.
-    unit_bytes: u64,
+    /// Bytes of memory per unit of the setting in a front-end; 0 if it has no effect there.
+    front_bytes: u64,
+    /// Likewise in a worker.
+    worker_bytes: u64,
     /// Lowest derived value.
     floor: u64,
     /// Its share of the memory that remains after the floors and the explicit settings.
@@ -98,7 +101,9 @@ const BUDGETS: [Budget; 7] = [
     Budget {
         key: "limits.message-memory-bytes",
         // Parsing grows a message up to five times; denser JSON has a budget of the same size.
-        unit_bytes: 6,
+        worker_bytes: 6,
+        // The link copies a message to encode it.
+        front_bytes: 2,
         floor: MIN_MESSAGE_MEMORY,
         percent: 40,
         get: |config| config.limits.message_memory_bytes,
@@ -106,7 +111,8 @@ const BUDGETS: [Budget; 7] = [
     },
     Budget {
         key: "space-memory-bytes",
-        unit_bytes: 1,
+        worker_bytes: 1,
+        front_bytes: 0,
         floor: 8 * MIB,
         percent: 22,
         get: |config| config.space_memory_bytes,
@@ -114,7 +120,8 @@ const BUDGETS: [Budget; 7] = [
     },
     Budget {
         key: "files.memory-bytes",
-        unit_bytes: 1,
+        worker_bytes: 1,
+        front_bytes: 0,
         floor: 10 * MIB,
         percent: 6,
         get: |config| config.files.memory_bytes,
@@ -122,7 +129,8 @@ const BUDGETS: [Budget; 7] = [
     },
     Budget {
         key: "files.cache-bytes",
-        unit_bytes: 1,
+        worker_bytes: 1,
+        front_bytes: 0,
         floor: MIB,
         percent: 2,
         get: |config| config.files.cache_bytes,
@@ -130,7 +138,8 @@ const BUDGETS: [Budget; 7] = [
     },
     Budget {
         key: "limits.sockets",
-        unit_bytes: 25_000,
+        worker_bytes: 25_000,
+        front_bytes: 25_000,
         floor: 256,
         percent: 20,
         get: |config| config.limits.sockets.into(),
@@ -138,7 +147,8 @@ const BUDGETS: [Budget; 7] = [
     },
     Budget {
         key: "limits.http-connections",
-        unit_bytes: 40_000,
+        worker_bytes: 0,
+        front_bytes: 40_000,
         floor: 128,
         percent: 4,
         get: |config| config.limits.http_connections.into(),
@@ -147,7 +157,8 @@ const BUDGETS: [Budget; 7] = [
     Budget {
         key: "verify-threads",
         // Each thread caches verified notes.
-        unit_bytes: 8 * MIB,
+        worker_bytes: 8 * MIB,
+        front_bytes: 0,
         floor: 1,
         percent: 6,
         get: |config| config.verify_threads().into(),
@@ -155,15 +166,30 @@ const BUDGETS: [Budget; 7] = [
     },
 ];
 
+impl Budget {
+    fn unit_bytes(&self, role: Role) -> u64 {
+        match role {
+            Role::All => self.front_bytes.max(self.worker_bytes),
+            Role::Front => self.front_bytes,
+            Role::Worker => self.worker_bytes,
+        }
+    }
+}
+
+/// The budgets that apply to a role.
+fn budgets(role: Role) -> impl Iterator<Item = &'static Budget> {
+    BUDGETS
+        .iter()
+        .filter(move |budget| budget.unit_bytes(role) > 0)
+}
+
 fn saturate(value: u64) -> u32 {
     u32::try_from(value).unwrap_or(u32::MAX)
 }
 
 /// Bytes needed when every budget has the given value and is fully used.
-fn memory_needed(value: impl Fn(&Budget) -> u64) -> u64 {
-    let bytes = BUDGETS
-        .iter()
-        .map(|budget| value(budget).saturating_mul(budget.unit_bytes));
+fn memory_needed(role: Role, value: impl Fn(&Budget) -> u64) -> u64 {
+    let bytes = budgets(role).map(|budget| value(budget).saturating_mul(budget.unit_bytes(role)));
     bytes.fold(BASE_MEMORY, u64::saturating_add)
 }
 
@@ -196,13 +222,16 @@ impl Loaded {
     }
 
     fn fit_memory(&mut self, limit: u64) {
-        let spare =
-            limit.saturating_sub(memory_needed(|budget| match self.is_default(budget.key) {
+        let spare = limit.saturating_sub(memory_needed(self.config.role, |budget| {
+            match self.is_default(budget.key) {
                 true => budget.floor,
                 false => (budget.get)(&self.config),
-            }));
-        for budget in &BUDGETS {
-            let derived = budget.floor + spare / 100 * budget.percent / budget.unit_bytes;
+            }
+        }));
+        let role = self.config.role;
+        let shares: u64 = budgets(role).map(|budget| budget.percent).sum();
+        for budget in budgets(role) {
+            let derived = budget.floor + spare / shares * budget.percent / budget.unit_bytes(role);
             if self.is_default(budget.key) && derived < (budget.get)(&self.config) {
                 (budget.set)(&mut self.config, derived);
             }
@@ -219,6 +248,11 @@ impl Loaded {
         let reserve = BASE_DESCRIPTORS + for_bucket + for_postgres;
         if limit < reserve + MIN_CONNECTIONS {
             return Err(TooFewDescriptors(limit));
+        }
+        if !self.config.role.has_front() {
+            return Ok(LimitReport::Sufficient(format!(
+                "the limit is {limit} open file descriptors; a worker needs none for devices"
+            )));
         }
         let available = saturate(limit - reserve);
         let (default_sockets, default_http) = (
@@ -271,7 +305,7 @@ impl Loaded {
     }
 
     fn memory_report(&self, limit: Option<u64>) -> LimitReport {
-        let needed = memory_needed(|budget| (budget.get)(&self.config));
+        let needed = memory_needed(self.config.role, |budget| (budget.get)(&self.config));
         let need = format!("the budgets need up to {} MiB", needed.div_ceil(MIB));
         let Some(limit) = limit else {
             return LimitReport::Insufficient(format!(
@@ -283,7 +317,7 @@ impl Loaded {
             return LimitReport::Sufficient(text);
         }
         text += ", so the host may be killed under load: raise the limit";
-        for budget in BUDGETS.iter().filter(|budget| !self.is_default(budget.key)) {
+        for budget in budgets(self.config.role).filter(|budget| !self.is_default(budget.key)) {
             text += &format!(", or lower `{}`", budget.key);
         }
         LimitReport::Insufficient(text)
@@ -335,6 +369,19 @@ mod tests {
             assert!(config.limits.sockets_per_address < config.limits.sockets);
         }
         assert!(fit(&[], 128, 1 << 20, 1).1.contains("raise the limit"));
+    }
+
+    #[test]
+    fn each_role_spends_its_resources_on_its_own_budgets() {
+        let [all, front, worker] = ["all", "front", "worker"].map(|role| {
+            let (config, problems) = fit(&["--role", role], 256, 1 << 20, 2);
+            assert_eq!(problems, "");
+            config
+        });
+        assert!(front.limits.sockets > 2 * all.limits.sockets);
+        assert!(front.store.connections < all.store.connections);
+        assert!(worker.space_memory_bytes > all.space_memory_bytes);
+        assert_eq!(fit(&["--role=worker"], 4_096, 256, 2).1, "");
     }
 
     #[test]

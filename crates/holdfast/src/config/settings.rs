@@ -6,11 +6,14 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::bucket::BucketConfig;
+use super::cluster::{LinkConfig, Role};
 use super::files::FilesConfig;
 use super::hosting::HostingConfig;
 use super::limits::{GREATEST_INTEGER, LimitsConfig};
 use super::store::StoreConfig;
 use super::sync::SyncConfig;
+
+pub(super) const DEFAULT_DATA: &str = "./holdfast-data";
 
 /// All settings of `holdfast serve`.
 ///
@@ -19,13 +22,17 @@ use super::sync::SyncConfig;
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Config {
-    /// Folder for the database, and for whatever below has no path of its own.
-    /// Made if it is missing
+    /// Components that this process runs. `front` and `worker` need Postgres
+    #[arg(id = "role", long = "role", value_name = "ROLE", value_enum, default_value_t = Role::All)]
+    pub role: Role,
+
+    /// Folder for the SQLite database, the bucket and the host key; created if missing. The default
+    /// folder is not used if Postgres, `bucket.url` and `host-key` are all set
     #[arg(
         id = "data",
         long = "data",
         value_name = "FOLDER",
-        default_value = "./holdfast-data"
+        default_value = DEFAULT_DATA
     )]
     pub data: PathBuf,
 
@@ -47,8 +54,8 @@ pub struct Config {
     )]
     pub metrics_listen: SocketAddr,
 
-    /// Address and port of the operator's calls. Commands find it by the data folder: name one
-    /// to make calls by other means
+    /// Address and port of the admin API. Commands find it through the data folder. Without a data
+    /// folder, the default port is 4442
     #[arg(
         id = "admin-listen",
         long = "admin-listen",
@@ -56,6 +63,27 @@ pub struct Config {
         default_value = "127.0.0.1:0"
     )]
     pub admin_listen: SocketAddr,
+
+    /// URL at which commands reach the admin API of any process, such as http://10.0.0.5:4442
+    /// [default: the address in the data folder, or `admin-listen` without a data folder]
+    #[arg(
+        id = "admin-url",
+        long = "admin-url",
+        value_name = "URL",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub(crate) admin_url: String,
+
+    /// File with the bearer token of the admin API [default: derived from the host key]
+    #[arg(
+        id = "admin-token-file",
+        long = "admin-token-file",
+        value_name = "FILE",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub(crate) admin_token_file: String,
 
     /// File with the seed of the host key. Its key is the host: keep a copy of it
     /// apart from database and bucket [default: host.key in the data folder]
@@ -111,6 +139,10 @@ pub struct Config {
     /// The table `[bucket]`.
     #[command(flatten)]
     pub bucket: BucketConfig,
+
+    /// The table `[link]`.
+    #[command(flatten)]
+    pub link: LinkConfig,
 
     /// The table `[proxy]`.
     #[command(flatten)]

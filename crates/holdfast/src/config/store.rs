@@ -9,6 +9,9 @@ use store::postgres::{OpenError, PostgresOptions};
 use super::hidden::Hidden;
 use super::settings::Config;
 
+/// Default of `store.connections` for a front-end.
+pub(super) const FRONT_CONNECTIONS: u32 = 8;
+
 /// Where entries are kept, if not in the data folder.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -36,14 +39,13 @@ pub struct StoreConfig {
     )]
     pub(crate) url_file: String,
 
-    /// Connections to Postgres open at a time: 2 to 1000. All processes of a
-    /// deployment together must stay below its `max_connections`. One in eight is reserved for
-    /// lease renewal
+    /// Maximum connections to Postgres: 4 to 1000, three of them reserved for coordination. All
+    /// processes together must stay below `max_connections`. The default for the role `front` is 8
     #[arg(
         id = "store.connections",
         long = "store-connections",
         value_name = "CONNECTIONS",
-        default_value_t = 16
+        default_value_t = 12
     )]
     pub connections: u32,
 }

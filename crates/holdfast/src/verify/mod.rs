@@ -1,22 +1,25 @@
-//! `holdfast verify`: whether what a host stored is whole, and its bucket has it.
+//! `holdfast verify`: checks that stored data is intact and backed up.
 
 mod report;
 
+use std::collections::HashSet;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use bucket::{Bucket, Mended, Pace, Progress, Proof, mend_space, prove_space};
+use bucket::{
+    Bucket, BucketError, FlushError, Mended, Pace, Progress, Proof, What, mend_space, prove_space,
+};
 use futures::StreamExt;
 use minca_record::content_id::ContentId;
-use store::{Lease, Store};
+use store::{Lease, Store, StoreError};
 
 use crate::carry::{new_holder, take_lease};
 use crate::clock::seconds_since_1970;
 use crate::config::{Config, ConfigArgs};
 use crate::database::{Database, DatabaseError};
-use crate::open_bucket::open_bucket;
+use crate::open_bucket::BesideHost;
 use crate::ownership::{self, Ownership, Purpose};
 use crate::restore;
 
@@ -25,17 +28,16 @@ pub use report::{DifferenceView, RepairView, Report, SpaceView};
 /// Spaces asked for at once.
 const PAGE: usize = 500;
 
-/// Between two words on how far it is.
-const TELL_EVERY: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What is verified, and how it is told.
+/// Arguments of `holdfast verify`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct VerifyArgs {
     /// Ids of spaces; without any, all that are held
     #[arg(value_name = "SPACE")]
     pub spaces: Vec<String>,
 
-    /// Mend what can be mended
+    /// Repair the differences where possible; workers must be stopped
     #[arg(long)]
     pub repair: bool,
 
@@ -48,19 +50,23 @@ pub struct VerifyArgs {
     pub config: ConfigArgs,
 }
 
-/// Verifies spaces of the database and the bucket that the settings name, and says to
-/// `notes` how far it is.
+/// Verifies spaces of the database and the bucket that the settings name, and reports
+/// progress to `notes`.
 ///
 /// # Errors
-/// What stands in the way, in words for the operator.
+/// The database or the bucket cannot be used, or a repair was requested while workers run.
 pub async fn run(args: &VerifyArgs, config: &Config, notes: &mut dyn Write) -> Result<Report> {
     let asked = args.spaces.iter().map(|space| ContentId::parse(space));
     let asked: Vec<ContentId> = asked.collect::<Result<_, _>>().context("a space's id")?;
     // Opening a store makes it, and there is nothing to verify in a new one.
-    if !config.data.try_exists()? {
+    if !config.uses_postgres() && !config.data.try_exists()? {
         bail!("there is no data folder {}", config.data.display());
     }
-    let database = match Database::open(config).await {
+    let opened = match config.uses_postgres() {
+        true => Database::open_beside(config).await,
+        false => Database::open(config).await,
+    };
+    let database = match opened {
         Err(
             error @ DatabaseError::Folder {
                 source: store::OpenError::InUse,
@@ -72,17 +78,19 @@ pub async fn run(args: &VerifyArgs, config: &Config, notes: &mut dyn Write) -> R
         }
         opened => opened?,
     };
-    let verified = match open_bucket(config).await {
-        Ok(bucket) => {
-            let verifying = Verifying {
+    let verified = match BesideHost::open(config).await {
+        Ok(opened) => {
+            let verifier = Verifier {
                 config,
                 database: &database,
-                bucket,
+                bucket: opened.bucket.clone(),
                 repairs: args.repair,
                 notes,
                 report: Report::default(),
             };
-            verifying.run(asked).await
+            let report = verifier.run(asked).await;
+            opened.close().await;
+            report
         }
         Err(error) => Err(error.into()),
     };
@@ -90,7 +98,7 @@ pub async fn run(args: &VerifyArgs, config: &Config, notes: &mut dyn Write) -> R
     verified
 }
 
-struct Verifying<'a> {
+struct Verifier<'a> {
     config: &'a Config,
     database: &'a Database,
     bucket: Bucket,
@@ -99,7 +107,7 @@ struct Verifying<'a> {
     report: Report,
 }
 
-impl Verifying<'_> {
+impl Verifier<'_> {
     async fn run(mut self, asked: Vec<ContentId>) -> Result<Report> {
         let found = Ownership::read(Some(self.database), Some(&self.bucket)).await?;
         found.check(self.config, Purpose::Verify)?;
@@ -107,11 +115,12 @@ impl Verifying<'_> {
         let status = self.bucket.checkpoint_status(&**recovery).await?;
         self.report.rolled_back = status.needs_recovery() && !self.repairs;
         if self.repairs {
-            // First, because repairs based on stale rows would damage the bucket.
-            if status.needs_recovery() {
+            restore::ensure_no_workers(self.database).await?;
+            self.report.recovered = status.needs_recovery();
+            if self.report.recovered || found.lacks_record() {
                 ownership::claim(self.config, self.database, &self.bucket, Purpose::Verify).await?;
-                self.report.recovered = true;
             }
+            // First, because repairs based on stale rows would damage the bucket.
             restore::recover(self.config, self.database, &self.bucket).await?;
             self.bucket = self
                 .bucket
@@ -125,10 +134,10 @@ impl Verifying<'_> {
             }
             return Ok(self.report);
         }
-        self.look_for_unknown().await?;
+        self.count_unknown_spaces().await?;
         if self.repairs && self.report.unknown > 0 {
             restore::merge(self.config, self.database, &self.bucket, false).await?;
-            self.look_for_unknown().await?;
+            self.count_unknown_spaces().await?;
         }
         let mut after = None;
         loop {
@@ -144,44 +153,71 @@ impl Verifying<'_> {
         Ok(self.report)
     }
 
-    /// Counts what the bucket lists as held and the database doesn't know.
-    async fn look_for_unknown(&mut self) -> Result<()> {
+    /// Counts the spaces that the bucket lists and the database does not host.
+    async fn count_unknown_spaces(&mut self) -> Result<()> {
         self.report.unknown = 0;
         let bucket = self.bucket.clone();
         let mut listed = bucket.carried_spaces();
         while let Some(space) = listed.next().await {
-            let is_held = self.store().door(&space?).await?.is_some();
-            self.report.unknown += u64::from(!is_held);
+            self.report.unknown += u64::from(self.is_unknown(&space?).await?);
         }
         Ok(())
+    }
+
+    /// Reads in the order in which a worker removes a space: row, pending change, document.
+    async fn is_unknown(&self, space: &ContentId) -> Result<bool> {
+        if self.store().door(space).await?.is_some() || self.is_document_pending(space).await? {
+            return Ok(false);
+        }
+        match self.bucket.get_carried(space).await {
+            Err(BucketError::NotFound) => Ok(false),
+            Ok(_) | Err(BucketError::BadDocument(_)) => Ok(true),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Whether a running worker has yet to write or remove the space's document.
+    async fn is_document_pending(&self, space: &ContentId) -> Result<bool> {
+        Ok(self.store().unlisted(space).await?.is_some() && self.database.has_workers().await?)
     }
 
     fn store(&self) -> &dyn Store {
         &**self.database.store()
     }
 
-    /// Verifies a space, and mends it where that is asked for; false if it is not held.
+    /// Verifies a space, and repairs it if requested. False if it is not hosted.
     async fn verify(&mut self, space: &ContentId) -> Result<bool> {
-        let Some(proof) = self.prove(space).await? else {
+        let Some(mut proof) = self.check(space).await? else {
             return Ok(false);
         };
+        // A worker may have been between its writes to the database and the bucket.
+        if !proof.differences.is_empty() && self.database.has_workers().await? {
+            let is_pending = self.is_document_pending(space).await?;
+            let again = self.check(space).await?.unwrap_or_default().differences;
+            let confirmed: HashSet<What> = again.into_iter().map(|it| it.what).collect();
+            proof.differences.retain(|it| {
+                confirmed.contains(&it.what) && !(is_pending && it.what == What::NotListed)
+            });
+        }
         let mended = match self.repairs && !proof.differences.is_empty() {
-            true => Some(self.mend(space, &proof).await?),
+            true => Some(self.repair(space, &proof).await?),
             false => None,
         };
         self.report.add(*space, &proof, mended.as_ref());
         Ok(true)
     }
 
-    async fn prove(&mut self, space: &ContentId) -> Result<Option<Proof>> {
+    async fn check(&mut self, space: &ContentId) -> Result<Option<Proof>> {
         let progress = Progress::default();
         let store = &**self.database.store();
         let proving = prove_space(store, &self.bucket, space, Pace::full(), &progress);
         let mut proving = std::pin::pin!(proving);
         loop {
-            match tokio::time::timeout(TELL_EVERY, &mut proving).await {
+            match tokio::time::timeout(PROGRESS_INTERVAL, &mut proving).await {
+                // Removed during the check.
+                Ok(Err(FlushError::Store(StoreError::NotHeld))) => return Ok(None),
                 Ok(proof) => return Ok(proof?),
-                // Nobody may be listening.
+                // The pipe may be closed.
                 Err(_) => drop(writeln!(
                     self.notes,
                     "{} spaces done; of the next, {} versions, {} segments and {} MiB of files",
@@ -194,7 +230,7 @@ impl Verifying<'_> {
         }
     }
 
-    async fn mend(&self, space: &ContentId, proof: &Proof) -> Result<Mended> {
+    async fn repair(&self, space: &ContentId, proof: &Proof) -> Result<Mended> {
         let store = self.store();
         let shard = store.shard_of(space);
         let lease = take_lease(self.config, self.database, shard, new_holder()?).await?;
@@ -213,14 +249,14 @@ impl Verifying<'_> {
         );
         let mended = tokio::select! {
             mended = mending => mended?,
-            error = self.keep(&lease) => return Err(error),
+            error = self.renew(&lease) => return Err(error),
         };
         store.release_lease(&lease).await?;
         Ok(mended)
     }
 
     /// Renews a lease for as long as that works.
-    async fn keep(&self, lease: &Lease) -> anyhow::Error {
+    async fn renew(&self, lease: &Lease) -> anyhow::Error {
         let lasts = Duration::from_secs(self.config.lease_seconds.into());
         loop {
             tokio::time::sleep(lasts / 3).await;

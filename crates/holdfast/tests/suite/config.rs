@@ -480,7 +480,7 @@ fn entries_are_in_the_data_folder_unless_one_setting_names_a_database() {
     let one = load_all(&["--store-connections=1"], &[]).unwrap_err();
     assert_eq!(
         one.to_string(),
-        "`store.connections` (flag): expected 2 to 1000, got 1"
+        "`store.connections` (flag): expected 4 to 1000, got 1"
     );
 }
 

@@ -3,14 +3,14 @@
 //! It recovers only at start-up, before any task runs. A running host restarts within its process,
 //! which discards every cache and makes every device reconnect and reconcile.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use backon::{ExponentialBuilder, Retryable};
 use bucket::{Bucket, FlushError};
 use prometheus::{IntCounter, Registry};
-use store::{Holder, Shard, StoreError};
-use worker::StartError;
+use store::{Holder, Shard};
 
 use super::{Host, HostError, LinkKind, random};
 use crate::config::Config;
@@ -105,7 +105,7 @@ impl ProcessState {
 impl Host {
     /// Monitors the host until it cannot continue.
     pub async fn failure(&self) -> Failure {
-        let mut owned_shards = 0;
+        let mut owned_shards = BTreeSet::new();
         loop {
             // Read first and reported last, because a rollback can also take the leases away.
             let broken = self.broken();
@@ -114,7 +114,7 @@ impl Host {
                 // The worker reports outages.
                 tracing::debug!(%error, "the rollback check failed");
             }
-            if self.database.recovery().detector().has_tripped() {
+            if self.services.database.recovery().detector().has_tripped() {
                 return Failure::Rollback;
             }
             if let Some(reason) = broken {
@@ -124,14 +124,19 @@ impl Host {
         }
     }
 
-    async fn check_for_rollback(&self, owned_shards: &mut usize) -> Result<(), FlushError> {
-        let recovery = &**self.database.recovery();
+    async fn check_for_rollback(
+        &self,
+        owned_shards: &mut BTreeSet<Shard>,
+    ) -> Result<(), FlushError> {
+        let recovery = &**self.services.database.recovery();
         recovery.check_counters().await?;
-        let shards = (0..self.database.store().shards()).map(Shard);
-        let owned = shards.filter(|shard| self.worker.holds(*shard)).count();
+        let shards = (0..self.services.database.store().shards()).map(Shard);
+        let owned: BTreeSet<_> = shards
+            .filter(|shard| self.worker().is_some_and(|it| it.holds(*shard)))
+            .collect();
         // After a takeover, only the bucket shows whether the previous owner's commits were lost.
-        if owned > *owned_shards && self.database.is_shared() {
-            let status = self.bucket.checkpoint_status(recovery).await?;
+        if !owned.is_subset(owned_shards) && self.services.database.is_shared() {
+            let status = self.services.bucket.checkpoint_status(recovery).await?;
             if status.needs_recovery() {
                 status.begin_recovery(recovery).await?;
                 recovery.check_counters().await?;
@@ -152,8 +157,11 @@ impl Host {
         );
         let mut config = config.clone();
         config.listen = self.listening;
-        config.metrics_listen = self.metrics_listening;
-        config.admin_listen = self.admin_listening;
+        config.metrics_listen = self.metrics_listening();
+        config.admin_listen = self.admin_listening();
+        if let Some((bound, _)) = self.link_addresses() {
+            config.link.listen = bound;
+        }
         let mut process = self.process.clone();
         process.is_restart = true;
         process.rollbacks.inc();
@@ -173,27 +181,10 @@ impl Host {
             .with_jitter()
             .with_max_delay(MAX_RESTART_DELAY)
             .without_max_times();
-        (|| Box::pin(Host::start_with(config, process.clone())))
+        (|| Box::pin(Host::start_once(config, process.clone())))
             .retry(backoff)
             .when(should_retry)
             .notify(|error, _| tracing::error!(%error, "start-up failed and will be retried"))
             .await
-    }
-}
-
-impl HostError {
-    pub(super) fn is_store_outage(&self) -> bool {
-        let cause = match self {
-            HostError::Store(error) | HostError::Worker(StartError::Store(error)) => Some(error),
-            HostError::Recovery(error) => match error.downcast_ref() {
-                Some(FlushError::Store(error)) => Some(error),
-                _ => error.downcast_ref(),
-            },
-            _ => None,
-        };
-        matches!(
-            cause,
-            Some(StoreError::Unavailable(_) | StoreError::Aborted(_) | StoreError::Fenced)
-        )
     }
 }

@@ -1,0 +1,85 @@
+//! Start-up errors.
+
+use std::net::SocketAddr;
+
+use bucket::{BucketError, FlushError, ProbeError};
+use store::StoreError;
+use worker::StartError;
+
+use crate::admin_access::TokenError;
+use crate::config::{ClusterConfigError, HostingConfigError};
+use crate::database::DatabaseError;
+use crate::host_key::HostKeyError;
+use crate::open_bucket::OpenBucketError;
+use crate::ownership::Mismatch;
+
+/// Why a host did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum HostError {
+    /// The database can't be used.
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+    /// The database failed once it was open.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The settings name no bucket, or one that can't be opened.
+    #[error("the bucket: {0}")]
+    OpenBucket(#[from] OpenBucketError),
+    /// The bucket failed.
+    #[error("the bucket: {0}")]
+    Bucket(#[from] BucketError),
+    /// The bucket lacks a required operation.
+    #[error("the bucket does not work: {0}")]
+    Probe(#[from] ProbeError),
+    /// There is no host key to serve with.
+    #[error(transparent)]
+    HostKey(#[from] HostKeyError),
+    /// The hosting settings are invalid.
+    #[error(transparent)]
+    Hosting(#[from] HostingConfigError),
+    /// The check for a database rollback failed, or the recovery from one.
+    #[error("the database could not be reconciled with the bucket: {0:#}")]
+    Recovery(anyhow::Error),
+    /// The database and the bucket do not belong together.
+    #[error(transparent)]
+    Mismatch(#[from] Mismatch),
+    /// A port cannot be bound.
+    #[error("can't listen on {address}: {source}")]
+    Listen {
+        address: SocketAddr,
+        #[source]
+        source: std::io::Error,
+    },
+    /// The admin token is unavailable.
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    /// The role or link settings are invalid.
+    #[error(transparent)]
+    Cluster(#[from] ClusterConfigError),
+    /// The worker could not start.
+    #[error(transparent)]
+    Worker(#[from] StartError),
+    /// A metric is registered twice.
+    #[error("the metrics: {0}")]
+    Metrics(#[from] prometheus::Error),
+    /// The system gave no random bytes.
+    #[error("the system gave no random bytes: {0}")]
+    Randomness(#[from] getrandom::Error),
+}
+
+impl HostError {
+    pub(super) fn is_store_outage(&self) -> bool {
+        let cause = match self {
+            HostError::Store(error) | HostError::Worker(StartError::Store(error)) => Some(error),
+            HostError::Recovery(error) => match error.downcast_ref() {
+                Some(FlushError::Store(error)) => Some(error),
+                _ => error.downcast_ref(),
+            },
+            _ => None,
+        };
+        matches!(
+            cause,
+            Some(StoreError::Unavailable(_) | StoreError::Aborted(_) | StoreError::Fenced)
+        )
+    }
+}

@@ -1,0 +1,71 @@
+//! The front-end role: the public port, routed by the shard directory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity};
+use tokio::net::TcpListener;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::directory::ShardDirectory;
+use super::services::Services;
+use super::transport::Connector;
+use crate::config::Config;
+use crate::metrics_server::ReadyCheck;
+
+pub(super) struct FrontRole {
+    front: FrontHandle,
+    directory: Arc<ShardDirectory>,
+    refresher: AbortOnDropHandle<()>,
+}
+
+impl FrontRole {
+    pub(super) async fn start(
+        config: &Config,
+        services: &Services,
+        listener: TcpListener,
+        connector: Connector,
+        metrics: FrontMetrics,
+    ) -> FrontRole {
+        let store = Arc::clone(services.database.store());
+        let lease = Duration::from_secs(config.lease_seconds.into());
+        let (directory, refresher) = ShardDirectory::start(store, connector, lease).await;
+        let extra_routes = services.subscriptions.clone().map(|service| {
+            let routes = api::hosting::routes(service, services.key.clone(), &config.hosting.api());
+            match config.hosting.is_free_for_all() {
+                true => api::hosting::local_only(routes),
+                false => routes,
+            }
+        });
+        let front = Front::start(
+            vec![front::tcp(listener)],
+            FrontConfig {
+                extra_routes,
+                suspended: services.addresses.front(),
+                ..config.front()
+            },
+            HostIdentity::of(services.key.clone()),
+            Arc::clone(&directory) as _,
+            metrics,
+        );
+        FrontRole {
+            front,
+            directory,
+            refresher,
+        }
+    }
+
+    /// Does not depend on workers: handshakes wait for an owner.
+    pub(super) fn readiness(&self) -> ReadyCheck {
+        let directory = Arc::clone(&self.directory);
+        Arc::new(move || directory.readiness())
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.front.has_failed() || self.refresher.is_finished()
+    }
+
+    pub(super) async fn stop(self) {
+        self.front.shutdown().await;
+    }
+}

@@ -1,0 +1,219 @@
+//! One process of a host: starts the components of its role, and stops them in order.
+
+mod directory;
+mod error;
+mod front_role;
+mod operator;
+mod rollback;
+mod services;
+mod transport;
+mod worker_role;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use api::admin::AdminToken;
+use front::FrontMetrics;
+use minca_record::did::Did;
+use store::{Control, Holder};
+use tokio::net::TcpListener;
+use worker::Worker;
+
+use crate::admin_access::{self, AdminFiles};
+use crate::config::Config;
+use crate::host_key::Made;
+use front_role::FrontRole;
+use operator::OperatorPorts;
+use rollback::ProcessState;
+use services::{Metrics, Services};
+use transport::{Connector, LinkPort};
+use worker_role::WorkerRole;
+
+pub use error::HostError;
+pub use rollback::Failure;
+pub use transport::LinkKind;
+pub(crate) use transport::{connect_to_worker, link_credentials};
+
+/// A running process of a host.
+pub struct Host {
+    listening: SocketAddr,
+    front: Option<FrontRole>,
+    worker: Option<WorkerRole>,
+    operator: OperatorPorts,
+    admin_files: Option<AdminFiles>,
+    services: Services,
+    process: ProcessState,
+}
+
+impl Host {
+    /// Starts the configured role. Waits for the database, but never for shards.
+    ///
+    /// # Errors
+    /// [`HostError`].
+    pub async fn start(config: &Config, link: LinkKind) -> Result<Host, HostError> {
+        config.check_cluster()?;
+        config.hosting()?;
+        let should_retry = |error: &HostError| config.uses_postgres() && error.is_store_outage();
+        Host::start_with_retry(config, ProcessState::new(link)?, should_retry).await
+    }
+
+    async fn start_once(config: &Config, process: ProcessState) -> Result<Host, HostError> {
+        // First, so that health probes are answered however long the rest takes.
+        let operator = OperatorPorts::bind(config).await?;
+        let registry = operator.registry();
+        process.register(registry)?;
+        let metrics = Metrics::register(config.role, registry)?;
+        let database = services::open_database(config, &operator).await?;
+        // Before the host key is created, so that a port conflict leaves no host behind.
+        let (public, listening) = match config.role.has_front() {
+            true => {
+                let (listener, address) = listen(config.listen).await?;
+                (Some((listener, FrontMetrics::register(registry)?)), address)
+            }
+            false => (None, config.listen),
+        };
+        let link_port = LinkPort::bind(config, process.link()).await?;
+
+        operator.set_unready("waiting for the bucket");
+        let services = Box::pin(Services::start(config, &process, database, &metrics)).await?;
+        let token = admin_access::token(config)?;
+        let admin_files = AdminFiles::write(config, &token, operator.admin_address())?;
+        let credentials = link_credentials(config)?;
+
+        // The last fallible step: a failure after it would abandon leases.
+        let worker = match metrics.worker {
+            Some(metrics) => {
+                operator.set_unready("registering the worker");
+                let id = process.holder();
+                Some(
+                    WorkerRole::start(config, id, &services, link_port, &credentials, metrics)
+                        .await?,
+                )
+            }
+            None => None,
+        };
+        let front = match public {
+            Some((listener, metrics)) => {
+                let local = worker
+                    .as_ref()
+                    .map(|worker| worker.local_link(process.link()));
+                let connector = Connector::new(credentials, process.holder(), local);
+                Some(FrontRole::start(config, &services, listener, connector, metrics).await)
+            }
+            None => None,
+        };
+        let checks = [
+            worker.as_ref().map(WorkerRole::readiness),
+            front.as_ref().map(FrontRole::readiness),
+        ];
+        operator.set_started(
+            services.admin_routes(AdminToken::new(token)),
+            Arc::new(move || checks.iter().flatten().try_for_each(|check| check())),
+        );
+        tracing::debug!("host started");
+        Ok(Host {
+            listening,
+            front,
+            worker,
+            operator,
+            admin_files,
+            services,
+            process,
+        })
+    }
+
+    /// The host's DID, which devices pin.
+    pub fn did(&self) -> Did {
+        self.services.key.did()
+    }
+
+    /// The id under which this process's worker registers.
+    pub fn id(&self) -> Holder {
+        self.process.holder()
+    }
+
+    /// Whether this start created the host key.
+    pub fn is_new(&self) -> bool {
+        self.services.made == Made::Now
+    }
+
+    /// Whether this process accepts devices.
+    pub fn has_front(&self) -> bool {
+        self.front.is_some()
+    }
+
+    /// The address for devices. It is bound only if [`Host::has_front`].
+    pub fn listening(&self) -> SocketAddr {
+        self.listening
+    }
+
+    /// The address of metrics and health probes.
+    pub fn metrics_listening(&self) -> SocketAddr {
+        self.operator.metrics_address()
+    }
+
+    /// The address of the admin API.
+    pub fn admin_listening(&self) -> SocketAddr {
+        self.operator.admin_address()
+    }
+
+    /// The bound and the advertised address of the link port, if there is one.
+    pub fn link_addresses(&self) -> Option<(SocketAddr, &str)> {
+        self.worker.as_ref()?.link_addresses()
+    }
+
+    /// Operator actions. They take effect on every worker of the host.
+    pub fn control(&self) -> &Control {
+        &self.services.control
+    }
+
+    fn worker(&self) -> Option<&Worker> {
+        self.worker.as_ref().map(WorkerRole::worker)
+    }
+
+    /// The reason why the process must stop, if there is one.
+    pub fn broken(&self) -> Option<&'static str> {
+        let has_failed = self.operator.has_failed()
+            || self.front.as_ref().is_some_and(FrontRole::has_failed)
+            || self.worker.as_ref().is_some_and(WorkerRole::has_failed);
+        has_failed
+            .then_some("a listener, router, committer or lease task died; see the preceding error")
+    }
+
+    /// Fails readiness, hands the shards over, then closes sockets and ports. Returns whether all
+    /// committed data is in the bucket or was left to another worker.
+    pub async fn stop(mut self) -> bool {
+        tracing::debug!("host stopping");
+        self.operator.begin_shutdown();
+        drop(self.admin_files);
+        // After a rollback, the worker's answers may be wrong.
+        let is_stale = self.services.database.recovery().detector().has_tripped();
+        if let Some(front) = self.front.take_if(|_| is_stale) {
+            front.stop().await;
+        }
+        let is_complete = match self.worker {
+            Some(worker) => worker.stop().await,
+            None => true,
+        };
+        if let Some(front) = self.front {
+            front.stop().await;
+        }
+        self.operator.stop().await;
+        self.services.stop().await;
+        is_complete
+    }
+}
+
+/// Binds `address` and returns the bound address too.
+pub(crate) async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), HostError> {
+    let failed = |source| HostError::Listen { address, source };
+    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    let bound = listener.local_addr().map_err(failed)?;
+    Ok((listener, bound))
+}
+
+pub(crate) fn random<const LENGTH: usize>() -> Result<[u8; LENGTH], getrandom::Error> {
+    let mut bytes = [0; LENGTH];
+    getrandom::fill(&mut bytes)?;
+    Ok(bytes)
+}

@@ -1,0 +1,138 @@
+//! The dependencies of every role: database, bucket, host key and the services behind the HTTP APIs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::admin::{AddressList, Admin, AdminToken};
+use api::hosting::SubscriptionService;
+use axum::Router;
+use bucket::Bucket;
+use hosting::policy::Policy;
+use jobs::{JobMetrics, Runner};
+use minca_record::signing::SigningKey;
+use prometheus::Registry;
+use store::Control;
+use worker::WorkerMetrics;
+
+use super::HostError;
+use super::operator::OperatorPorts;
+use super::rollback::ProcessState;
+use crate::clock::seconds_since_1970;
+use crate::config::{Config, Role};
+use crate::database::{Database, wait_for};
+use crate::host_key::{self, Made};
+use crate::open_bucket::open_bucket;
+use crate::ownership;
+
+/// The metrics of background work. A front-end exports no worker metrics.
+pub(super) struct Metrics {
+    pub(super) worker: Option<WorkerMetrics>,
+    jobs: JobMetrics,
+}
+
+impl Metrics {
+    pub(super) fn register(role: Role, registry: &Registry) -> prometheus::Result<Metrics> {
+        let worker = role
+            .has_worker()
+            .then(|| WorkerMetrics::register(registry))
+            .transpose()?;
+        let jobs = match &worker {
+            Some(worker) => worker.jobs.clone(),
+            None => JobMetrics::register(registry)?,
+        };
+        Ok(Metrics { worker, jobs })
+    }
+}
+
+pub(super) struct Services {
+    pub(super) database: Database,
+    pub(super) bucket: Bucket,
+    pub(super) key: SigningKey,
+    pub(super) made: Made,
+    pub(super) control: Control,
+    pub(super) addresses: Arc<AddressList>,
+    /// `None` if hosting is off, like `subscriptions`.
+    pub(super) policy: Option<Policy>,
+    pub(super) subscriptions: Option<Arc<SubscriptionService>>,
+    jobs: Runner,
+}
+
+/// Waits until the database can be opened, and reports the cause on `/ready`.
+pub(super) async fn open_database(
+    config: &Config,
+    operator: &OperatorPorts,
+) -> Result<Database, HostError> {
+    let report = |cause: &str| {
+        tracing::warn!(cause, "waiting for the database");
+        operator.set_unready(&format!("waiting for the database: {cause}"));
+    };
+    Ok(wait_for(|| Box::pin(Database::open(config)), Duration::MAX, report).await?)
+}
+
+impl Services {
+    /// Checks that key, database and bucket belong together, and recovers from a rollback.
+    pub(super) async fn start(
+        config: &Config,
+        process: &ProcessState,
+        database: Database,
+        metrics: &Metrics,
+    ) -> Result<Services, HostError> {
+        let bucket = open_bucket(config).await?;
+        bucket.probe().await?;
+        let (key, made) = ownership::claim(config, &database, &bucket, process.purpose()).await?;
+        let mut bucket = process.recover(config, &database, bucket).await?;
+        if let Some(worker) = &metrics.worker {
+            bucket = bucket.with_deletion_log(worker.deletions.clone());
+        }
+        let (store, hosting) = (database.store(), database.hosting());
+        let mut policy = config.hosting()?;
+        if let Some(policy) = &mut policy {
+            // A clock that was set back must not shorten the grace period.
+            let clock = store::check_clock(&**store, seconds_since_1970()).await?;
+            policy.charges_since = hosting.note_terms(policy.is_free, clock.latest()).await?;
+        }
+        let secret = host_key::bucket_secret_in(&config.host_key_file())?;
+        let subscriptions = policy.clone().map(|policy| {
+            Arc::new(SubscriptionService::new(
+                Arc::clone(store),
+                Arc::clone(hosting),
+                bucket.clone(),
+                secret,
+                policy,
+                seconds_since_1970,
+            ))
+        });
+        let addresses = Arc::new(AddressList::start(Arc::clone(hosting)).await?);
+        let jobs = Runner::new(metrics.jobs.clone());
+        addresses.spawn_reload(&jobs, &**store);
+        Ok(Services {
+            control: Control::new(Arc::clone(store)),
+            database,
+            bucket,
+            key,
+            made,
+            addresses,
+            policy,
+            subscriptions,
+            jobs,
+        })
+    }
+
+    pub(super) fn admin_routes(&self, token: AdminToken) -> Router {
+        let admin = Admin {
+            store: Arc::clone(self.database.store()),
+            control: self.control.clone(),
+            hosting: Arc::clone(self.database.hosting()),
+            audit: Arc::clone(self.database.audit()),
+            addresses: Arc::clone(&self.addresses),
+            service: self.subscriptions.clone(),
+            clock: seconds_since_1970,
+        };
+        api::admin::routes(admin, token)
+    }
+
+    pub(super) async fn stop(self) {
+        self.jobs.stop().await;
+        self.database.close().await;
+    }
+}

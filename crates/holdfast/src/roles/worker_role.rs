@@ -1,0 +1,104 @@
+//! The worker role: shards, the leader's jobs and the link port.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use api::hosting::LeaderJobs;
+use link::{Credentials, Multiplexer};
+use store::Holder;
+use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
+
+use super::HostError;
+use super::services::Services;
+use super::transport::{LinkKind, LinkPort, LinkServer, LocalLink};
+use crate::admin_access::local_address;
+use crate::config::Config;
+use crate::metrics_server::{NotReady, ReadyCheck};
+
+pub(super) struct WorkerRole {
+    worker: Arc<Worker>,
+    leader_jobs: Option<LeaderJobs>,
+    multiplexer: Multiplexer,
+    link: Option<LinkServer>,
+}
+
+/// In Kubernetes, the pod's name.
+fn host_name() -> String {
+    sysinfo::System::host_name().unwrap_or_default()
+}
+
+impl WorkerRole {
+    pub(super) async fn start(
+        config: &Config,
+        id: Holder,
+        services: &Services,
+        port: Option<LinkPort>,
+        credentials: &Credentials,
+        metrics: WorkerMetrics,
+    ) -> Result<WorkerRole, HostError> {
+        let memory = usize::try_from(config.limits.message_memory_bytes).unwrap_or(usize::MAX);
+        let (multiplexer, end) = Multiplexer::with_message_memory(memory);
+        let link = port.map(|port| port.serve(credentials, multiplexer.clone()));
+        let config = WorkerConfig {
+            name: host_name(),
+            link_address: link.as_ref().map(|link| link.addresses().1.to_owned()),
+            ..config.worker()
+        };
+        let stores = Stores {
+            spaces: Arc::clone(services.database.store()),
+            hosting: services.policy.clone().map(|policy| worker::Hosting {
+                store: Arc::clone(services.database.hosting()),
+                policy,
+            }),
+        };
+        let (did, bucket) = (services.key.did(), services.bucket.clone());
+        let job_metrics = metrics.jobs.clone();
+        let worker = Arc::new(Worker::start(config, did, id, stores, bucket, end, metrics).await?);
+        let leader_jobs = services
+            .subscriptions
+            .clone()
+            .map(|service| LeaderJobs::start(service, worker.leadership(), job_metrics));
+        Ok(WorkerRole {
+            worker,
+            leader_jobs,
+            multiplexer,
+            link,
+        })
+    }
+
+    pub(super) fn worker(&self) -> &Worker {
+        &self.worker
+    }
+
+    pub(super) fn link_addresses(&self) -> Option<(SocketAddr, &str)> {
+        self.link.as_ref().map(LinkServer::addresses)
+    }
+
+    pub(super) fn local_link(&self, kind: LinkKind) -> LocalLink {
+        match (kind, self.link_addresses()) {
+            (LinkKind::Grpc, Some((bound, _))) => LocalLink::Grpc(local_address(bound).to_string()),
+            _ => LocalLink::Channel(self.multiplexer.clone()),
+        }
+    }
+
+    pub(super) fn readiness(&self) -> ReadyCheck {
+        let worker = Arc::clone(&self.worker);
+        Arc::new(move || worker.readiness().map_err(NotReady))
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.worker.has_failed() || self.link.as_ref().is_some_and(LinkServer::has_failed)
+    }
+
+    /// The link closes last, so that the final acknowledgements reach the front-ends.
+    pub(super) async fn stop(self) -> bool {
+        if let Some(jobs) = self.leader_jobs {
+            jobs.stop().await;
+        }
+        let is_complete = self.worker.stop().await;
+        if let Some(link) = self.link {
+            link.stop().await;
+        }
+        is_complete
+    }
+}

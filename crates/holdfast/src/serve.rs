@@ -1,0 +1,112 @@
+//! `holdfast serve`: start-up output, signals and the exit code.
+
+use std::net::SocketAddr;
+use std::process::ExitCode;
+
+use anyhow::Result;
+use clap::{ArgMatches, Args};
+use holdfast::config::{ConfigArgs, Environment, HostingConfig, LimitReport, Loaded, Resources};
+use holdfast::roles::{Failure, Host, LinkKind};
+use holdfast::telemetry;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::say;
+
+#[derive(Args)]
+pub(crate) struct ServeArgs {
+    /// For tests: the transport between this process's own front-end and worker
+    #[arg(long, hide = true, value_enum, default_value_t)]
+    local_link: LinkKind,
+    #[command(flatten)]
+    config: ConfigArgs,
+}
+
+/// Runs the host until a signal, then stops it in order.
+pub(crate) async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCode> {
+    let mut loaded = Loaded::load(matches, &Environment::of_process())?;
+    telemetry::init(&loaded.config.log)?;
+    for (_, report) in loaded.fit(Resources::detect()) {
+        match report? {
+            LimitReport::Sufficient(text) => tracing::info!("{text}"),
+            LimitReport::Insufficient(text) => tracing::warn!("{text}"),
+        }
+    }
+    for variable in &loaded.unknown_variables {
+        tracing::warn!(
+            variable,
+            "a variable begins with HOLDFAST_ and is no setting"
+        );
+    }
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut host = tokio::select! {
+        started = Host::start(&loaded.config, args.local_link) => started?,
+        // Start-up waits for the database without a limit.
+        _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
+        _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
+    };
+    say(&banner(&host, &loaded.config.hosting))?;
+    loop {
+        let failure = tokio::select! {
+            _ = terminate.recv() => break,
+            _ = interrupt.recv() => break,
+            failure = host.failure() => failure,
+        };
+        if let Failure::Fatal(why) = failure {
+            tracing::error!(why, "the host cannot continue");
+            break;
+        }
+        host = tokio::select! {
+            restarted = Box::pin(host.restart(&loaded.config)) => restarted?,
+            // The next start resumes the recovery.
+            _ = terminate.recv() => return Ok(ExitCode::FAILURE),
+            _ = interrupt.recv() => return Ok(ExitCode::FAILURE),
+        };
+    }
+    tracing::info!("stopping");
+    let is_broken = host.broken().is_some();
+    if !host.stop().await {
+        tracing::error!("stopped with versions that are in the database and not yet in the bucket");
+        return Ok(ExitCode::FAILURE);
+    }
+    tracing::info!("stopped; everything is in the bucket or handed over");
+    Ok(if is_broken {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
+    })
+}
+
+/// The bound addresses, for the operator and for scripts.
+fn banner(host: &Host, hosting: &HostingConfig) -> String {
+    let mut text = String::new();
+    if host.is_new() {
+        text += "A new host: its key was made just now. Keep a copy of the host key file.\n";
+    }
+    if host.has_front() {
+        text += &format!("Serving on ws://{}/peer#{}\n", host.listening(), host.did());
+    }
+    if let Some((bound, advertised)) = host.link_addresses() {
+        text += &format!(
+            "Worker {} on {bound}, advertised as {advertised}\n",
+            host.id()
+        );
+    }
+    text += &format!("Admin API on http://{}\n", host.admin_listening());
+    text += &format!("Metrics on http://{}/metrics\n", host.metrics_listening());
+    if host.has_front() {
+        text += &format!("{}\n", hosting_notice(hosting, host.listening()));
+    }
+    text
+}
+
+/// Tells the operator whether apps can subscribe, and at which address.
+fn hosting_notice(hosting: &HostingConfig, address: SocketAddr) -> String {
+    if hosting.is_free_for_all() {
+        format!("Hosting is free for apps on this machine. In the app, enter http://{address}")
+    } else if hosting.enabled {
+        format!("Hosting is on. In the app, enter the https URL that leads to http://{address}")
+    } else {
+        "Hosting is off, so apps cannot subscribe. Set `hosting.enabled` to turn it on.".to_owned()
+    }
+}
