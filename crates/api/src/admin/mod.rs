@@ -34,9 +34,9 @@ pub use addresses::AddressList;
 pub use audit::AuditView;
 pub use carried::{CarriedView, CarryRequest};
 pub use cluster::{ClusterView, LeaseView, WorkerView};
-pub use spaces::{AskingView, SpaceView};
+pub use spaces::{ReferenceView, SpaceView};
 pub use subscription_views::{
-    PassedView, RoomView, Standing, SubscriptionDetails, SubscriptionView,
+    QuotaState, SpaceUsageView, SubscriptionDetails, SubscriptionView, UsageView,
 };
 pub use subscriptions::{PaidUntilRequest, QuotaRequest};
 pub use suspended::{SuspendedKind, SuspendedView};

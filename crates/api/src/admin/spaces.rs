@@ -24,7 +24,7 @@ pub struct SpaceView {
     /// Whether the operator added it with `carry add`.
     pub by_operator: bool,
     /// The subscriptions that reference it.
-    pub asked: Vec<AskingView>,
+    pub asked: Vec<ReferenceView>,
     /// Whether the operator suspended it.
     pub is_suspended: bool,
     /// Whether it accepts only `sys.*` records.
@@ -38,7 +38,7 @@ pub struct SpaceView {
 
 /// A subscription's reference to a space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct AskingView {
+pub struct ReferenceView {
     /// The subscription id: a DID, or `space:<id>` for a space's own subscription.
     pub subscription: String,
     /// True for the subscription's carry space, false for a space named by a pass.
@@ -50,7 +50,7 @@ pub struct AskingView {
 impl SpaceView {
     fn of(space: &ContentId, state: WhyHeld) -> SpaceView {
         let asked = state.asked.iter().filter_map(|(reason, waits)| {
-            Some(AskingView {
+            Some(ReferenceView {
                 subscription: subscription_of(reason, space)?.to_string(),
                 is_carry_space: matches!(reason, Reason::CarrySpace(_)),
                 waits: *waits,

@@ -50,12 +50,12 @@ pub struct SubscriptionDetails {
     /// The subscription.
     pub subscription: SubscriptionView,
     /// The usage; null if neither a carry space nor a space's own pass is attached.
-    pub room: Option<RoomView>,
+    pub room: Option<UsageView>,
 }
 
 /// A subscription's storage usage and quota.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct RoomView {
+pub struct UsageView {
     /// Whether the subscribing account or space is suspended.
     pub is_suspended: bool,
     /// Bytes that count against the quota.
@@ -68,24 +68,24 @@ pub struct RoomView {
     /// Bytes of the carry space itself, if there is one.
     pub carry_space_bytes: u64,
     /// The spaces named by passes, in the order they were first seen.
-    pub spaces: Vec<PassedView>,
+    pub spaces: Vec<SpaceUsageView>,
 }
 
 /// The usage of one space that a subscription references.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct PassedView {
+pub struct SpaceUsageView {
     /// The space's id.
     pub space: String,
     /// Bytes stored.
     pub bytes: u64,
     /// The quota's effect on the space.
-    pub standing: Standing,
+    pub standing: QuotaState,
 }
 
 /// The effect of a subscription's quota on one space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Standing {
+pub enum QuotaState {
     /// The space is hosted normally.
     Carried,
     /// Only `sys.*` records are accepted, because usage is far above the quota.
@@ -96,23 +96,23 @@ pub enum Standing {
     WaitsForPlace,
 }
 
-impl RoomView {
-    pub(super) fn of(room: &Room, taken: &RoomTaken, is_suspended: bool) -> RoomView {
+impl UsageView {
+    pub(super) fn of(room: &Room, taken: &RoomTaken, is_suspended: bool) -> UsageView {
         let standing = |space| {
             let waits = room.waiting.iter().find(|(waiting, _)| *waiting == space);
             match waits {
-                Some((_, InTheWay::Bytes)) => Standing::WaitsForBytes,
-                Some((_, InTheWay::Spaces)) => Standing::WaitsForPlace,
-                None if room.frozen.contains(&space) => Standing::Frozen,
-                None => Standing::Carried,
+                Some((_, InTheWay::Bytes)) => QuotaState::WaitsForBytes,
+                Some((_, InTheWay::Spaces)) => QuotaState::WaitsForPlace,
+                None if room.frozen.contains(&space) => QuotaState::Frozen,
+                None => QuotaState::Carried,
             }
         };
-        let spaces = taken.passed.iter().map(|passed| PassedView {
+        let spaces = taken.passed.iter().map(|passed| SpaceUsageView {
             space: passed.space.to_string(),
             bytes: passed.bytes,
             standing: standing(passed.space),
         });
-        RoomView {
+        UsageView {
             is_suspended,
             bytes: room.bytes,
             quota: room.quota,

@@ -13,7 +13,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
-use super::subscription_views::{RoomView, SubscriptionDetails, SubscriptionView};
+use super::subscription_views::{SubscriptionDetails, SubscriptionView, UsageView};
 use super::{Admin, PAGE};
 
 #[derive(Deserialize, IntoParams)]
@@ -141,7 +141,7 @@ impl Admin {
         &self,
         subscription: &Subscription,
         policy: &Policy,
-    ) -> Result<Option<RoomView>, AdminError> {
+    ) -> Result<Option<UsageView>, AdminError> {
         let Some(asks_by) = subscription.asks_by() else {
             return Ok(None);
         };
@@ -156,7 +156,7 @@ impl Admin {
             }
             (None, SubscriptionId::Account(_)) => false,
         };
-        Ok(Some(RoomView::of(&room, &taken, is_suspended)))
+        Ok(Some(UsageView::of(&room, &taken, is_suspended)))
     }
 
     async fn change_quota(

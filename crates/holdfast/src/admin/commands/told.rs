@@ -8,8 +8,8 @@ use indicatif::HumanBytes;
 
 use super::amounts::{day, time};
 use crate::admin::{
-    AuditView, PassedView, RoomView, SpaceView, Standing, SubscriptionDetails, SubscriptionView,
-    SuspendedKind, SuspendedView,
+    AuditView, QuotaState, SpaceUsageView, SpaceView, SubscriptionDetails, SubscriptionView,
+    SuspendedKind, SuspendedView, UsageView,
 };
 use api::hosting::SweepReport;
 
@@ -67,7 +67,7 @@ fn is_own(id: &str) -> bool {
     matches!(SubscriptionId::parse(id), Ok(SubscriptionId::Space(_)))
 }
 
-fn room_lines(room: &RoomView, is_own: bool) -> String {
+fn room_lines(room: &UsageView, is_own: bool) -> String {
     let mut out = String::new();
     if room.is_suspended {
         let who = if is_own { "space" } else { "account" };
@@ -96,12 +96,12 @@ fn room_lines(room: &RoomView, is_own: bool) -> String {
     out
 }
 
-fn passed(space: &PassedView) -> String {
+fn passed(space: &SpaceUsageView) -> String {
     let standing = match space.standing {
-        Standing::Carried => "carried",
-        Standing::Frozen => "frozen: the subscription takes far more than it may",
-        Standing::WaitsForBytes => "waits: the subscription takes all it may",
-        Standing::WaitsForPlace => "waits: the subscription has as many spaces as it may",
+        QuotaState::Carried => "carried",
+        QuotaState::Frozen => "frozen: the subscription takes far more than it may",
+        QuotaState::WaitsForBytes => "waits: the subscription takes all it may",
+        QuotaState::WaitsForPlace => "waits: the subscription has as many spaces as it may",
     };
     format!("{}  {}  {standing}", space.space, HumanBytes(space.bytes))
 }
