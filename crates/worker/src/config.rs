@@ -15,21 +15,21 @@ pub struct WorkerConfig {
     /// Threads that check signatures; at least one.
     pub verify_threads: usize,
     /// A space nobody is connected to is closed after so long.
-    pub idle_close: Duration,
+    pub idle_timeout: Duration,
     /// Bytes that open spaces may take in memory, all together.
     pub space_memory: usize,
     /// Bytes of files on their way to the bucket that may be in memory.
     pub file_memory: usize,
     /// Bytes of small files that are kept in memory for who asks next.
-    pub small_files: usize,
+    pub file_cache_bytes: usize,
     /// How long whoever comes to a space waits for that before it is told to dial again: less
     /// than a front-end waits for an answer.
-    pub wait_for_memory: Duration,
+    pub memory_wait_timeout: Duration,
     /// How long a lease lasts. It is renewed at a third of that.
     pub lease: Duration,
     /// Commits of different shards that may be landing at once, at least 1. Each
     /// needs a connection of the store.
-    pub commits_at_once: usize,
+    pub max_concurrent_commits: usize,
     /// Store connections that peers' downloads may occupy, at least 1.
     pub max_concurrent_bulk_reads: usize,
     /// Bytes for messages that take unusually much memory to parse, such as long arrays of numbers.
@@ -43,16 +43,16 @@ pub struct WorkerConfig {
     /// long. A dropped body has to be gone within a day (08 §14.4).
     pub compact_after: Duration,
     /// A space is proven again after so long: database and bucket held against each other.
-    pub prove_after: Duration,
+    pub scrub_interval: Duration,
     /// How often segments that others wrote are looked for while a space is in use; `None` where
     /// nobody else writes to the bucket.
-    pub pull_every: Option<Duration>,
+    pub pull_interval: Option<Duration>,
     /// Peers in one space at once (04 §7.2).
     pub peers_per_space: usize,
     /// How often a minute one DID may replace its own socket in a space (04 §7.2).
     pub replacements_per_minute: usize,
     /// Microseconds of work a minute for all who come from one address, in all spaces. More waits.
-    pub work_per_address: u64,
+    pub cpu_micros_per_address: u64,
     /// The numbers of every open space.
     pub engine: Arc<EngineConfig>,
 }
@@ -63,23 +63,23 @@ impl Default for WorkerConfig {
             name: "worker".to_owned(),
             link_address: None,
             verify_threads: std::thread::available_parallelism().map_or(1, usize::from),
-            idle_close: Duration::from_secs(60),
+            idle_timeout: Duration::from_secs(60),
             space_memory: 512 << 20,
             file_memory: 128 << 20,
-            small_files: 32 << 20,
-            wait_for_memory: Duration::from_secs(45),
+            file_cache_bytes: 32 << 20,
+            memory_wait_timeout: Duration::from_secs(45),
             lease: Duration::from_secs(15),
-            commits_at_once: 3,
+            max_concurrent_commits: 3,
             max_concurrent_bulk_reads: 3,
             parse_memory: 1 << 30,
             flush_after: Duration::from_secs(300),
             segment_bytes: 1 << 20,
             compact_after: Duration::from_secs(43_200),
-            prove_after: Duration::from_secs(7 * 86_400),
-            pull_every: None,
+            scrub_interval: Duration::from_secs(7 * 86_400),
+            pull_interval: None,
             peers_per_space: 1_024,
             replacements_per_minute: 10,
-            work_per_address: 60_000_000,
+            cpu_micros_per_address: 60_000_000,
             engine: Arc::default(),
         }
     }

@@ -8,33 +8,20 @@
 //! channel and waits where that is full, so that a slow part slows what feeds
 //! it, down to the socket, and nothing else.
 
-mod address_work;
-mod budget;
-mod committer;
 mod config;
 mod connection;
-mod cpu_pool;
-mod fair_queue;
-mod fair_semaphore;
+mod database;
 mod files;
 mod hosting;
 mod jobs;
 mod memory;
 mod metrics;
-mod opening;
-mod outage;
-mod parser;
-mod pause;
-mod router;
+mod scheduling;
 mod shards;
 mod shared;
-mod sockets;
 mod space;
-mod stale_space;
 mod system;
 mod verify;
-mod watched;
-mod who;
 mod worker;
 
 pub use crate::hosting::Hosting;

@@ -15,7 +15,7 @@ pub struct WorkerMetrics {
     /// Versions that don't stand, by the answer they got and the protocol's reason.
     pub reasons: IntCounterVec,
     /// Seconds from a version's arrival to its `stored`.
-    pub acknowledged: Histogram,
+    pub ack_seconds: Histogram,
     /// What went over a limit, by the limit.
     pub limited: IntCounterVec,
     /// Files being fetched, by what became of them: `kept`; `nobody-has-it`, `no-room`,
@@ -43,7 +43,7 @@ pub struct WorkerMetrics {
     pub waiting_for_memory: IntGauge,
     /// What spaces did to make room: `closed`, `given-back`; and `refused`, where there was
     /// none for too long.
-    pub memory_freed: IntCounterVec,
+    pub memory_pressure: IntCounterVec,
     /// Shards whose lease this worker holds.
     pub shards: IntGauge,
     /// Shards of the whole cluster without a lease, as this worker last saw it.
@@ -54,8 +54,8 @@ pub struct WorkerMetrics {
     pub handover_seconds: Histogram,
     /// Seconds that the bucket is behind, by what it lacks: `write`, what no segment holds yet;
     /// `rewrite`, what segments still hold. And how many that may be while all is well.
-    pub behind: IntGaugeVec,
-    pub behind_bound: IntGaugeVec,
+    pub bucket_lag: IntGaugeVec,
+    pub bucket_lag_bound: IntGaugeVec,
     /// Segments written.
     pub segments: IntCounter,
     /// 1 while the operator has segments neither rewritten nor deleted nor proven, else 0.
@@ -69,9 +69,9 @@ pub struct WorkerMetrics {
     /// Passes of carry spaces that were read: `counts`, `none` (any more), `unreadable`.
     pub passes: IntCounterVec,
     /// Spaces proven in the background: `good`, `differs`, `failed`, `too_large`.
-    pub proofs: IntCounterVec,
+    pub scrubs: IntCounterVec,
     /// Seconds since the space was proven that was proven longest ago.
-    pub oldest_proof: IntGauge,
+    pub oldest_scrub: IntGauge,
     /// Spaces read back from the bucket.
     pub restored: IntCounter,
     /// Segments that could not be read back, gone or damaged.
@@ -95,7 +95,7 @@ impl WorkerMetrics {
         let buckets = vec![
             0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
         ];
-        let acknowledged = HistogramOpts::new(
+        let ack_seconds = HistogramOpts::new(
             "minca_host_ack_seconds",
             "From a version's arrival to its stored",
         )
@@ -113,7 +113,7 @@ impl WorkerMetrics {
                 ),
                 &["answer", "reason"],
             )?,
-            acknowledged: Histogram::with_opts(acknowledged)?,
+            ack_seconds: Histogram::with_opts(ack_seconds)?,
             limited: counters(
                 "minca_host_sync_limited_total",
                 "What went over a limit of sync",
@@ -173,7 +173,7 @@ impl WorkerMetrics {
                 "minca_host_spaces_waiting",
                 "Spaces that wait for memory to be opened",
             )?,
-            memory_freed: counters(
+            memory_pressure: counters(
                 "minca_host_space_memory_short_total",
                 "What was done because open spaces had no memory left",
                 "done",
@@ -192,14 +192,14 @@ impl WorkerMetrics {
                 "minca_host_handover_seconds",
                 "Time to finish a shard's commits and close its spaces before releasing it",
             ))?,
-            behind: IntGaugeVec::new(
+            bucket_lag: IntGaugeVec::new(
                 Opts::new(
                     "minca_host_bucket_behind_seconds",
                     "Since the oldest thing that the bucket is yet to follow",
                 ),
                 &["what"],
             )?,
-            behind_bound: IntGaugeVec::new(
+            bucket_lag_bound: IntGaugeVec::new(
                 Opts::new(
                     "minca_host_bucket_behind_bound_seconds",
                     "What the bucket may be behind while all is well",
@@ -225,12 +225,12 @@ impl WorkerMetrics {
                 "Passes of carry spaces that were read, by what they say",
                 "result",
             )?,
-            proofs: counters(
+            scrubs: counters(
                 "minca_host_proofs_total",
                 "Spaces of which database and bucket were held against each other",
                 "outcome",
             )?,
-            oldest_proof: IntGauge::new(
+            oldest_scrub: IntGauge::new(
                 "minca_host_oldest_proof_seconds",
                 "Since the space was proven that was proven longest ago",
             )?,
@@ -255,7 +255,7 @@ impl WorkerMetrics {
         };
         registry.register(Box::new(metrics.versions.clone()))?;
         registry.register(Box::new(metrics.reasons.clone()))?;
-        registry.register(Box::new(metrics.acknowledged.clone()))?;
+        registry.register(Box::new(metrics.ack_seconds.clone()))?;
         registry.register(Box::new(metrics.limited.clone()))?;
         registry.register(Box::new(metrics.files.clone()))?;
         registry.register(Box::new(metrics.files_waiting.clone()))?;
@@ -273,7 +273,7 @@ impl WorkerMetrics {
         registry.register(Box::new(metrics.memory.clone()))?;
         registry.register(Box::new(metrics.memory_budget.clone()))?;
         registry.register(Box::new(metrics.waiting_for_memory.clone()))?;
-        registry.register(Box::new(metrics.memory_freed.clone()))?;
+        registry.register(Box::new(metrics.memory_pressure.clone()))?;
         registry.register(Box::new(metrics.shards.clone()))?;
         for event in ["acquired", "released", "lost"] {
             metrics.shard_changes.with_label_values(&[event]);
@@ -281,15 +281,15 @@ impl WorkerMetrics {
         registry.register(Box::new(metrics.shard_changes.clone()))?;
         registry.register(Box::new(metrics.unowned_shards.clone()))?;
         registry.register(Box::new(metrics.handover_seconds.clone()))?;
-        registry.register(Box::new(metrics.behind.clone()))?;
-        registry.register(Box::new(metrics.behind_bound.clone()))?;
+        registry.register(Box::new(metrics.bucket_lag.clone()))?;
+        registry.register(Box::new(metrics.bucket_lag_bound.clone()))?;
         registry.register(Box::new(metrics.segments.clone()))?;
         registry.register(Box::new(metrics.paused.clone()))?;
         registry.register(Box::new(metrics.compactions.clone()))?;
         registry.register(Box::new(metrics.clock_lag.clone()))?;
         registry.register(Box::new(metrics.passes.clone()))?;
-        registry.register(Box::new(metrics.proofs.clone()))?;
-        registry.register(Box::new(metrics.oldest_proof.clone()))?;
+        registry.register(Box::new(metrics.scrubs.clone()))?;
+        registry.register(Box::new(metrics.oldest_scrub.clone()))?;
         registry.register(Box::new(metrics.restored.clone()))?;
         registry.register(Box::new(metrics.segments_lost.clone()))?;
         registry.register(Box::new(metrics.pulled.clone()))?;
@@ -297,18 +297,18 @@ impl WorkerMetrics {
     }
 
     fn count_reason(&self, answer: Answer, reason: &str) {
-        let reasons = self.reasons.with_label_values(&[word(answer), reason]);
+        let reasons = self.reasons.with_label_values(&[label(answer), reason]);
         reasons.inc();
     }
 
     /// Counts what an engine counted.
     pub(crate) fn count(&self, count: Count) {
         match count {
-            Count::Answer(answer) => self.versions.with_label_values(&[word(answer)]).inc(),
+            Count::Answer(answer) => self.versions.with_label_values(&[label(answer)]).inc(),
             Count::Refused(reason) => self.count_reason(Answer::Refused, reason),
             Count::Later(reason) => self.count_reason(Answer::Later, reason),
             Count::Withdrawn(reason) => self.count_reason(Answer::Withdrawn, reason),
-            Count::Acknowledged(millis) => self.acknowledged.observe(millis as f64 / 1_000.0),
+            Count::Acknowledged(millis) => self.ack_seconds.observe(millis as f64 / 1_000.0),
             Count::Limited(limit) => self.limited.with_label_values(&[limit]).inc(),
             Count::File(outcome) => self.files.with_label_values(&[outcome]).inc(),
             Count::CommitFailed => self.commits_failed.inc(),
@@ -317,7 +317,7 @@ impl WorkerMetrics {
     }
 }
 
-fn word(answer: Answer) -> &'static str {
+fn label(answer: Answer) -> &'static str {
     match answer {
         Answer::Stands => "stands",
         Answer::Withdrawn => "withdrawn",

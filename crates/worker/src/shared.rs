@@ -12,20 +12,17 @@ use store::{Lease, RetentionClock, Shard, Store};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::address_work::AddressWork;
-use crate::committer::Committer;
 use crate::config::WorkerConfig;
-use crate::cpu_pool::CpuPool;
-use crate::fair_semaphore::FairSemaphore;
-use crate::files::{FileRoom, SmallFiles};
-use crate::hosting::{Carrying, OpenSpaces};
-use crate::jobs::{Queues, SpaceLocks};
+use crate::connection::RouterCommand;
+use crate::database::Committer;
+use crate::files::{FileCache, UploadBudget};
+use crate::hosting::{HostingContext, OpenSpaces};
+use crate::jobs::{Pause, Queues, SpaceLocks};
 use crate::memory::SpaceMemory;
 use crate::metrics::WorkerMetrics;
-use crate::pause::Pause;
-use crate::router::Order;
+use crate::scheduling::{AddressLimiter, CpuPool, FairSemaphore};
 use crate::shards::{Leases, ShardGuard};
-use crate::who::NoteChecks;
+use crate::verify::NoteVerifier;
 
 /// Shared by all tasks of a worker; none of it is written to but through itself.
 pub(crate) struct Shared {
@@ -39,11 +36,11 @@ pub(crate) struct Shared {
     pub(crate) retention: Arc<RetentionClock>,
     pub(crate) committer: Committer,
     pub(crate) pool: Arc<CpuPool>,
-    pub(crate) notes: NoteChecks,
+    pub(crate) notes: NoteVerifier,
     pub(crate) bulk_reads: FairSemaphore,
-    pub(crate) by_address: AddressWork,
+    pub(crate) address_limiter: AddressLimiter,
     /// The leases of the moment.
-    pub(crate) held: watch::Receiver<Leases>,
+    pub(crate) leases: watch::Receiver<Leases>,
     pub(crate) queues: Queues,
     pub(crate) space_locks: SpaceLocks,
     /// Whether the bucket is left as it is.
@@ -51,17 +48,17 @@ pub(crate) struct Shared {
     /// What open spaces take.
     pub(crate) memory: Arc<SpaceMemory>,
     /// Room for parts of files.
-    pub(crate) file_room: FileRoom,
-    pub(crate) small_files: SmallFiles,
+    pub(crate) upload_budget: UploadBudget,
+    pub(crate) file_cache: FileCache,
     pub(crate) metrics: WorkerMetrics,
     /// The number of connections, which the router reports.
     pub(crate) connections: AtomicU64,
     /// Commands for the router.
-    pub(crate) orders: mpsc::Sender<Order>,
+    pub(crate) router: mpsc::Sender<RouterCommand>,
     /// How the spaces open here are held.
     pub(crate) open_spaces: OpenSpaces,
     /// What is done for subscriptions, if the host has any.
-    pub(crate) carrying: Option<Arc<Carrying>>,
+    pub(crate) hosting: Option<Arc<HostingContext>>,
     /// Where engines' clocks begin.
     pub(crate) started: Instant,
 }
@@ -74,17 +71,17 @@ impl Shared {
 
     /// A guard on the space's shard, if this worker admits peers to it now.
     pub(crate) fn guard_for(&self, space: &ContentId) -> Option<ShardGuard> {
-        self.held.borrow().guard(self.store.shard_of(space))
+        self.leases.borrow().guard(self.store.shard_of(space))
     }
 
     /// The shard's lease, if this worker can write under it now.
     pub(crate) fn lease_of(&self, shard: Shard) -> Option<Lease> {
-        self.held.borrow().lease_of(shard)
+        self.leases.borrow().lease_of(shard)
     }
 
     /// The shards this worker can write now.
     pub(crate) fn shards(&self) -> Vec<Shard> {
-        self.held.borrow().shards().collect()
+        self.leases.borrow().shards().collect()
     }
 
     /// The engines' clock.

@@ -10,27 +10,22 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Duration, Instant, timeout};
 
-use crate::address_work::AddressWork;
-use crate::committer::Committer;
 use crate::config::WorkerConfig;
-use crate::cpu_pool::CpuPool;
-use crate::fair_semaphore::FairSemaphore;
-use crate::files::{FileRoom, SmallFiles};
-use crate::hosting::{Carrying, Hosting, OpenSpaces};
-use crate::jobs::{FlushQueue, Jobs, Queues, SpaceLocks, read_outbox};
+use crate::connection::Router;
+use crate::database::{Committer, MonitorMiddleware, StoreMonitor};
+use crate::files::{FileCache, UploadBudget};
+use crate::hosting::{Hosting, HostingContext, OpenSpaces};
+use crate::jobs::{FlushQueue, Jobs, Pause, Queues, SpaceLocks, read_outbox};
 use crate::memory::SpaceMemory;
 use crate::metrics::WorkerMetrics;
-use crate::outage::StoreLog;
-use crate::pause::Pause;
-use crate::router::Router;
+use crate::scheduling::{AddressLimiter, CpuPool, FairSemaphore};
 use crate::shards::{LeaseManager, Leases};
 use crate::shared::Shared;
-use crate::system::seconds_since_1970;
-use crate::watched::Heard;
-use crate::who::NoteChecks;
+use crate::system::unix_seconds;
+use crate::verify::NoteVerifier;
 
 /// Orders that may wait for the router.
-const ORDERS_WAITING: usize = 16;
+const COMMAND_QUEUE_CAPACITY: usize = 16;
 
 /// How long a stop waits for the router to process the last messages of a link that is down.
 const ROUTER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,7 +59,7 @@ impl From<Arc<dyn Store>> for Stores {
 /// A running worker. Dropping it skips the final flush; call [`Worker::stop`].
 pub struct Worker {
     shared: Arc<Shared>,
-    log: Arc<StoreLog>,
+    monitor: Arc<StoreMonitor>,
     leases: LeaseManager,
     /// `None` once stopped.
     tasks: Mutex<Option<Tasks>>,
@@ -93,39 +88,40 @@ impl Worker {
         end: WorkerEnd,
         metrics: WorkerMetrics,
     ) -> Result<Worker, StartError> {
-        let log = Arc::new(StoreLog::new(metrics.store_failures.clone(), config.lease));
-        let heard = StoreAround {
-            store: Arc::clone(&stores.spaces),
-            around: Heard(Arc::clone(&log)),
-        };
-        let store: Arc<dyn Store> = Arc::new(heard);
-        let retention = Arc::new(RetentionClock::new(
-            Arc::clone(&store) as _,
-            seconds_since_1970,
+        let monitor = Arc::new(StoreMonitor::new(
+            metrics.store_failures.clone(),
+            config.lease,
         ));
+        let monitored = StoreAround {
+            store: Arc::clone(&stores.spaces),
+            around: MonitorMiddleware(Arc::clone(&monitor)),
+        };
+        let store: Arc<dyn Store> = Arc::new(monitored);
+        let retention = Arc::new(RetentionClock::new(Arc::clone(&store) as _, unix_seconds));
         // Before any deadline is set.
         retention.read().await?;
-        let carrying = stores
-            .hosting
-            .map(|hosting| Carrying::new(hosting, Arc::clone(&log), Arc::clone(&retention)));
-        let carrying = carrying.map(Arc::new);
-        let (leases, held) = watch::channel(Leases::default());
+        let hosting = stores.hosting.map(|hosting| {
+            HostingContext::new(hosting, Arc::clone(&monitor), Arc::clone(&retention))
+        });
+        let hosting = hosting.map(Arc::new);
+        let (lease_sender, leases) = watch::channel(Leases::default());
         let pool = Arc::new(CpuPool::start(config.verify_threads)?);
-        let due = Arc::new(FlushQueue::new(FlushPolicy {
+        let flush_queue = Arc::new(FlushQueue::new(FlushPolicy {
             after: config.flush_after,
             bytes: config.segment_bytes as u64,
         }));
-        let committer = Committer::start(&store, &held, &due, config.commits_at_once);
+        let committer =
+            Committer::start(&store, &leases, &flush_queue, config.max_concurrent_commits);
         let memory = Arc::new(SpaceMemory::new(config.space_memory, &metrics));
-        let (orders, waiting) = mpsc::channel(ORDERS_WAITING);
+        let (router, commands) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         let shared = Arc::new(Shared {
             memory,
-            queues: Queues::new(due),
+            queues: Queues::new(flush_queue),
             space_locks: SpaceLocks::default(),
             bulk_reads: FairSemaphore::new(config.max_concurrent_bulk_reads),
-            by_address: AddressWork::new(config.work_per_address),
-            file_room: FileRoom::new(config.file_memory),
-            small_files: SmallFiles::new(config.small_files),
+            address_limiter: AddressLimiter::new(config.cpu_micros_per_address),
+            upload_budget: UploadBudget::new(config.file_memory),
+            file_cache: FileCache::new(config.file_cache_bytes),
             pause: Pause::load(Arc::clone(&store), metrics.paused.clone()).await?,
             id: holder,
             config,
@@ -135,29 +131,34 @@ impl Worker {
             retention,
             committer,
             pool,
-            notes: NoteChecks::default(),
-            held,
+            notes: NoteVerifier::default(),
+            leases,
             metrics,
             connections: 0.into(),
-            orders,
+            router,
             open_spaces: OpenSpaces::default(),
-            carrying,
+            hosting,
             started: Instant::now(),
         });
-        let leases = LeaseManager::start(Arc::clone(&shared), Arc::clone(&log), holder, leases);
+        let leases = LeaseManager::start(
+            Arc::clone(&shared),
+            Arc::clone(&monitor),
+            holder,
+            lease_sender,
+        );
         let leases = leases.await?;
         // Before any space opens, so that old changes disconnect no peer. The job retries a failure.
         let _ = read_outbox(&shared).await;
         let (to_front, from_front) = end.split();
         let router = Router::new(Arc::clone(&shared), to_front.clone());
         let tasks = Tasks {
-            router: tokio::spawn(router.run(from_front, waiting)),
+            router: tokio::spawn(router.run(from_front, commands)),
             to_front,
-            jobs: Jobs::start(&shared, &log, stores.spaces),
+            jobs: Jobs::start(&shared, &monitor, stores.spaces),
         };
         Ok(Worker {
             shared,
-            log,
+            monitor,
             leases,
             tasks: Mutex::new(Some(tasks)),
         })
@@ -174,12 +175,12 @@ impl Worker {
     /// # Errors
     /// The cause, for the operator.
     pub fn readiness(&self) -> Result<(), String> {
-        if let Some(cause) = self.log.persistent_failure() {
+        if let Some(cause) = self.monitor.persistent_failure() {
             return Err(cause);
         }
-        if !self.leases.is_registered() || self.shared.held.borrow().is_paused() {
+        if !self.leases.is_registered() || self.shared.leases.borrow().is_paused() {
             return Err(self
-                .log
+                .monitor
                 .cause()
                 .unwrap_or_else(|| "waiting to renew the database leases".to_owned()));
         }
@@ -188,7 +189,7 @@ impl Worker {
 
     /// Whether it holds this shard.
     pub fn holds(&self, shard: Shard) -> bool {
-        self.shared.held.borrow().lease_of(shard).is_some()
+        self.shared.leases.borrow().lease_of(shard).is_some()
     }
 
     /// The leader lease while this worker holds it. Singleton jobs run under it.
@@ -199,7 +200,7 @@ impl Worker {
     /// Whether the router, a committer or the lease manager has died. Their state cannot be rebuilt,
     /// so the process must restart.
     pub fn has_failed(&self) -> bool {
-        self.shared.orders.is_closed()
+        self.shared.router.is_closed()
             || self.shared.committer.has_failed()
             || self.leases.has_ended()
     }

@@ -31,24 +31,24 @@ impl Config {
     pub fn worker(&self) -> WorkerConfig {
         WorkerConfig {
             verify_threads: count(self.verify_threads()),
-            idle_close: seconds(self.space_idle_seconds),
+            idle_timeout: seconds(self.space_idle_seconds),
             space_memory: count(self.space_memory_bytes),
             lease: seconds(self.lease_seconds),
             // The others are for reading, for leases and for the bucket's task.
-            commits_at_once: count((self.store.connections / 4).max(1)),
+            max_concurrent_commits: count((self.store.connections / 4).max(1)),
             max_concurrent_bulk_reads: count(self.store.connections / 4),
             parse_memory: count(self.limits.message_memory_bytes),
             flush_after: seconds(self.bucket.flush_after_seconds),
             segment_bytes: count(self.bucket.segment_bytes),
-            pull_every: match self.bucket.pull_seconds() {
+            pull_interval: match self.bucket.pull_seconds() {
                 0 => None,
                 every => Some(seconds(every)),
             },
             peers_per_space: count(self.sync.peers_per_space),
             replacements_per_minute: count(self.sync.replacements_per_minute),
-            work_per_address: u64::from(self.sync.work_milliseconds_per_address) * 1_000,
+            cpu_micros_per_address: u64::from(self.sync.work_milliseconds_per_address) * 1_000,
             file_memory: count(self.files.memory_bytes),
-            small_files: count(self.files.cache_bytes),
+            file_cache_bytes: count(self.files.cache_bytes),
             engine: Arc::new(EngineConfig {
                 file_bytes: self.files.bytes_per_space,
                 parts_per_file: count(self.files.parts_per_file),

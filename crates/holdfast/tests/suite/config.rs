@@ -59,7 +59,7 @@ fn the_folders_follow_the_data_folder_unless_they_are_set() {
     assert_eq!(loaded.config.bucket.pull_seconds(), 300);
     let own = load_all(&[], &[]).unwrap();
     assert_eq!(own.config.bucket.pull_seconds(), 0);
-    assert_eq!(own.config.worker().pull_every, None);
+    assert_eq!(own.config.worker().pull_interval, None);
 }
 
 #[test]

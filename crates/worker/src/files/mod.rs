@@ -1,11 +1,11 @@
 //! Files between an engine and the bucket (05 §16.6).
 
-mod keeping;
-mod reading;
-mod room;
-mod small;
+mod budget;
+mod cache;
+mod reader;
+mod upload;
 
-pub(crate) use keeping::{Keeping, Uploads};
-pub(crate) use reading::FileReader;
-pub(crate) use room::{FileRoom, FirstPart, Room};
-pub(crate) use small::SmallFiles;
+pub(crate) use budget::{FirstPartSlot, Reservation, UploadBudget};
+pub(crate) use cache::FileCache;
+pub(crate) use reader::FileReader;
+pub(crate) use upload::{Uploader, Uploads};

@@ -5,12 +5,12 @@
 //! What is held the store says, in the same transaction as whatever changes it. So a crash leaves
 //! nothing half done: passes that weren't read are still noted as that.
 
-mod detaching;
-mod given_up;
+mod detach;
 mod open_spaces;
+mod orphans;
 mod passes;
+mod quota;
 mod reader;
-mod room;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,11 +24,11 @@ use minca_record::required::is_access_collection;
 use store::{HostingStore, Lease, RetentionClock, Shard, StepKind, StoreError, room_left};
 use tokio::time::Duration;
 
-use crate::outage::StoreLog;
+use crate::database::StoreMonitor;
 use crate::shared::Shared;
 
-pub(crate) use given_up::{begin_deleting_given_up, narrow, spaces_to_narrow};
 pub(crate) use open_spaces::OpenSpaces;
+pub(crate) use orphans::{expire_orphans, prune, spaces_to_prune};
 use passes::CarryLocks;
 pub(crate) use passes::PassReader;
 
@@ -41,34 +41,39 @@ pub struct Hosting {
 }
 
 /// What the tasks of a worker have in common for subscriptions.
-pub(crate) struct Carrying {
-    hosting: Hosting,
-    log: Arc<StoreLog>,
+pub(crate) struct HostingContext {
+    store: Arc<dyn HostingStore>,
+    policy: Policy,
+    monitor: Arc<StoreMonitor>,
     retention: Arc<RetentionClock>,
     locks: CarryLocks,
 }
 
-impl Carrying {
+impl HostingContext {
     pub(crate) fn new(
         hosting: Hosting,
-        log: Arc<StoreLog>,
+        monitor: Arc<StoreMonitor>,
         retention: Arc<RetentionClock>,
-    ) -> Carrying {
-        Carrying {
-            hosting,
-            log,
+    ) -> HostingContext {
+        HostingContext {
+            store: hosting.store,
+            policy: hosting.policy,
+            monitor,
             retention,
             locks: CarryLocks::new(),
         }
     }
 
     /// How many bytes a space may take beyond those it has; `None` for any.
-    pub(crate) async fn room_left(&self, space: &ContentId) -> Result<Option<u64>, StoreError> {
-        room_left(&*self.hosting.store, &self.hosting.policy, space).await
+    pub(crate) async fn remaining_quota(
+        &self,
+        space: &ContentId,
+    ) -> Result<Option<u64>, StoreError> {
+        room_left(&*self.store, &self.policy, space).await
     }
 
     fn policy(&self) -> &Policy {
-        &self.hosting.policy
+        &self.policy
     }
 
     /// At most `limit` carry spaces of a shard that have pending passes, oldest first.
@@ -79,9 +84,7 @@ impl Carrying {
     ) -> Result<Vec<ContentId>, StoreError> {
         let mut rows = limit;
         loop {
-            let passes = self
-                .read(self.hosting.store.changed_passes(shard, rows))
-                .await?;
+            let passes = self.read(self.store.changed_passes(shard, rows)).await?;
             let mut seen = BTreeSet::new();
             let spaces = passes.iter().map(|pass| pass.carry_space);
             let spaces: Vec<_> = spaces.filter(|it| seen.insert(*it)).take(limit).collect();
@@ -94,38 +97,38 @@ impl Carrying {
     }
 
     /// Takes a step of the store, of which the log hears like of all others.
-    async fn step<T>(
+    async fn monitored<T>(
         &self,
         kind: StepKind,
-        step: impl Future<Output = Result<T, StoreError>>,
+        operation: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
-        let answer = step.await;
-        self.log.note(kind, &answer);
-        answer
+        let result = operation.await;
+        self.monitor.record(kind, &result);
+        result
     }
 
     async fn read<T>(
         &self,
-        step: impl Future<Output = Result<T, StoreError>>,
+        operation: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
-        self.step(StepKind::Read, step).await
+        self.monitored(StepKind::Read, operation).await
     }
 
     async fn write<T>(
         &self,
-        step: impl Future<Output = Result<T, StoreError>>,
+        operation: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
-        self.step(StepKind::Space, step).await
+        self.monitored(StepKind::Space, operation).await
     }
 }
 
 /// Whether a commit in a carry space may change what its passes ask for.
 pub(crate) fn may_change_passes(batch: &Batch) -> bool {
-    let says_something = |row: &VersionRow| {
+    let is_relevant = |row: &VersionRow| {
         row.collection == PASSES || is_access_collection(&row.collection.as_str().into())
     };
     // Of a body alone nobody knows here where it is.
-    !batch.fill.is_empty() || batch.keep.iter().any(says_something)
+    !batch.fill.is_empty() || batch.keep.iter().any(is_relevant)
 }
 
 /// Applies the changed passes of a carry space, so that the spaces they name are served.
@@ -137,10 +140,10 @@ pub(crate) async fn apply_passes(
     lease: Lease,
     carry_space: ContentId,
 ) -> Result<(), StoreError> {
-    let Some(carrying) = &shared.carrying else {
+    let Some(hosting) = &shared.hosting else {
         return Ok(());
     };
-    let reader = PassReader::new(shared, carrying);
+    let reader = PassReader::new(shared, hosting);
     let retries = shared.queues.passes.spaces().clone();
     // Spawned, so that no lock or transaction waits for the caller to be polled.
     let applied = tokio::spawn(async move {

@@ -19,15 +19,15 @@ use store::{AskedSpace, ChangedPass, Control, Lease, NewSpace, StoreError, Topic
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::Carrying;
-use super::detaching::detach_closed;
-use super::reader::{OpenedCarrySpace, Readers, Says, readers};
-use super::room::Carried;
+use super::HostingContext;
+use super::detach::detach_closed;
+use super::quota::QuotaTracker;
+use super::reader::{OpenedCarrySpace, PassRecord, Readers, readers};
 use crate::shared::Shared;
 
 /// Passes looked up at once, and bytes of their versions.
-const AT_ONCE: usize = 256;
-const BYTES_AT_ONCE: usize = 4 << 20;
+const PAGE_SIZE: usize = 256;
+const PAGE_BYTES: usize = 4 << 20;
 
 /// Lock stripes, and the carry spaces cached in each (a few hundred bytes per entry).
 const STRIPES: usize = 256;
@@ -44,7 +44,7 @@ impl CarryLocks {
         CarryLocks((0..STRIPES).map(|_| Mutex::default()).collect())
     }
 
-    fn of(&self, carry_space: &ContentId) -> &Mutex<ReaderCache> {
+    fn stripe(&self, carry_space: &ContentId) -> &Mutex<ReaderCache> {
         let [.., last] = *carry_space.digest();
         &self.0[usize::from(last) % STRIPES]
     }
@@ -54,27 +54,27 @@ impl CarryLocks {
 #[derive(Clone)]
 pub(crate) struct PassReader {
     shared: Arc<Shared>,
-    carrying: Arc<Carrying>,
+    hosting: Arc<HostingContext>,
     control: Control,
 }
 
 /// A carry space whose passes are being read.
-struct Reading<'a> {
+struct PageContext<'a> {
     lease: &'a Lease,
     carry_space: ContentId,
     /// Those that have it attached.
-    of: Vec<Subscription>,
-    carried: Carried,
+    subscriptions: Vec<Subscription>,
+    tracker: QuotaTracker,
 }
 
 /// Whether all that was noted was followed. What wasn't stays noted.
 type IsDone = bool;
 
 impl PassReader {
-    pub(crate) fn new(shared: &Arc<Shared>, carrying: &Arc<Carrying>) -> PassReader {
+    pub(crate) fn new(shared: &Arc<Shared>, hosting: &Arc<HostingContext>) -> PassReader {
         PassReader {
             shared: Arc::clone(shared),
-            carrying: Arc::clone(carrying),
+            hosting: Arc::clone(hosting),
             control: Control::new(Arc::clone(&shared.store)),
         }
     }
@@ -100,10 +100,10 @@ impl PassReader {
         carry_space: ContentId,
     ) -> Result<bool, StoreError> {
         // Read under the lock, or a stale page could overwrite a newer pass.
-        let mut cache = self.carrying.locks.of(&carry_space).lock().await;
-        let store = &self.carrying.hosting.store;
-        let changed = store.changed_passes_of(&carry_space, AT_ONCE);
-        let changed = self.carrying.read(changed).await?;
+        let mut cache = self.hosting.locks.stripe(&carry_space).lock().await;
+        let store = &self.hosting.store;
+        let changed = store.changed_passes_of(&carry_space, PAGE_SIZE);
+        let changed = self.hosting.read(changed).await?;
         if changed.is_empty() {
             return Ok(false);
         }
@@ -111,51 +111,48 @@ impl PassReader {
         let Some(opened) = self.shared.store.open(&carry_space).await? else {
             return Ok(false);
         };
-        let of = store.subscriptions_of(&carry_space);
-        let of = self.carrying.read(of).await?;
-        let Some(readers) = self.readers(&mut cache, carry_space, &of).await else {
+        let subscriptions = store.subscriptions_of(&carry_space);
+        let subscriptions = self.hosting.read(subscriptions).await?;
+        let Some(readers) = self.readers(&mut cache, carry_space, &subscriptions).await else {
             return Ok(false);
         };
-        let taken = self.carrying.read(store.room_taken(&carry_space)).await?;
-        let mut reading = Reading {
+        let usage = self.hosting.read(store.room_taken(&carry_space)).await?;
+        let mut context = PageContext {
             lease,
             carry_space,
-            carried: Carried::new(taken, &of, self.carrying.policy()),
-            of,
+            tracker: QuotaTracker::new(usage, &subscriptions, self.hosting.policy()),
+            subscriptions,
         };
         let read = self
-            .follow_all(&mut reading, opened, readers, &changed)
+            .apply_all(&mut context, opened, readers, &changed)
             .await;
         // Even after an error, some passes may have been written.
         self.control.notify().await;
         read
     }
 
-    async fn follow_all(
+    async fn apply_all(
         &self,
-        reading: &mut Reading<'_>,
+        context: &mut PageContext<'_>,
         opened: OpenedSpace,
         readers: Readers,
         changed: &[ChangedPass],
     ) -> Result<IsDone, StoreError> {
-        let carry_space = reading.carry_space;
+        let carry_space = context.carry_space;
         let open = move || OpenedCarrySpace::open(carry_space, &opened, readers);
         let Ok(Some(mut opened)) = spawn_blocking(open).await else {
             tracing::error!("a carry space can't be read, and so what it asks for isn't held");
             return Ok(false);
         };
         let mut is_done = true;
-        let mut left = changed;
-        while !left.is_empty() {
-            let ids: Vec<ContentId> = left.iter().map(|it| it.version).collect();
-            let versions = self
-                .shared
-                .store
-                .versions(&carry_space, &ids, BYTES_AT_ONCE);
+        let mut remaining = changed;
+        while !remaining.is_empty() {
+            let ids: Vec<ContentId> = remaining.iter().map(|it| it.version).collect();
+            let versions = self.shared.store.versions(&carry_space, &ids, PAGE_BYTES);
             let versions = versions.await?;
             let read = move || {
                 let read = versions.iter().map(|it| (it.id, opened.read(it)));
-                let read: Vec<(ContentId, Says)> = read.collect();
+                let read: Vec<(ContentId, PassRecord)> = read.collect();
                 (read, opened)
             };
             let Ok((read, back)) = spawn_blocking(read).await else {
@@ -164,20 +161,20 @@ impl PassReader {
             opened = back;
             let mut read = read.into_iter().peekable();
             // Some may be gone, and the last may not have had room.
-            while let Some((pass, rest)) = left.split_first()
+            while let Some((pass, rest)) = remaining.split_first()
                 && read.peek().is_some()
             {
-                left = rest;
+                remaining = rest;
                 match read.next_if(|(version, _)| *version == pass.version) {
-                    Some((_, Says::Closed(account))) => {
-                        self.close(reading, pass, &account).await?;
+                    Some((_, PassRecord::Closed(account))) => {
+                        self.close(context, pass, &account).await?;
                         return Ok(true);
                     }
-                    Some((_, says)) => self.follow(reading, pass, says).await?,
+                    Some((_, record)) => self.apply_one(context, pass, record).await?,
                     None => is_done = false,
                 }
             }
-            if ids.len() == left.len() {
+            if ids.len() == remaining.len() {
                 return Ok(false);
             }
         }
@@ -185,31 +182,31 @@ impl PassReader {
     }
 
     /// Notes what a pass asks for.
-    async fn follow(
+    async fn apply_one(
         &self,
-        reading: &mut Reading<'_>,
+        context: &mut PageContext<'_>,
         pass: &ChangedPass,
-        says: Says,
+        record: PassRecord,
     ) -> Result<(), StoreError> {
-        let (result, space) = match says {
-            Says::Pass(read) => ("counts", Some(NewSpace::from(read.space()))),
+        let (result, space) = match record {
+            PassRecord::Pass(read) => ("counts", Some(NewSpace::from(read.space()))),
             // The record key still identifies the space.
-            Says::Unreadable => {
-                let store = &self.carrying.hosting.store;
-                let known = store.space_by_pass_key(&reading.carry_space, &pass.key);
-                ("unreadable", self.carrying.read(known).await?)
+            PassRecord::Unreadable => {
+                let store = &self.hosting.store;
+                let known = store.space_by_pass_key(&context.carry_space, &pass.key);
+                ("unreadable", self.hosting.read(known).await?)
             }
-            Says::Closed(_) | Says::Nothing => {
-                reading.carried.remove(&pass.key);
+            PassRecord::Closed(_) | PassRecord::Removed => {
+                context.tracker.remove(&pass.key);
                 ("none", None)
             }
         };
-        let space = space.filter(|it| it.space != reading.carry_space);
-        let asked = space.and_then(|space| {
-            let waits = reading.carried.add(&pass.key, space.space)?;
+        let space = space.filter(|it| it.space != context.carry_space);
+        let requested = space.and_then(|space| {
+            let waits = context.tracker.add(&pass.key, space.space)?;
             Some(AskedSpace { space, waits })
         });
-        self.write(reading, pass, asked.as_ref()).await?;
+        self.write(context, pass, requested.as_ref()).await?;
         let passes = &self.shared.metrics.passes;
         passes.with_label_values(&[result]).inc();
         Ok(())
@@ -217,27 +214,27 @@ impl PassReader {
 
     async fn write(
         &self,
-        reading: &Reading<'_>,
+        context: &PageContext<'_>,
         read: &ChangedPass,
-        asked: Option<&AskedSpace>,
+        requested: Option<&AskedSpace>,
     ) -> Result<(), StoreError> {
-        let store = &self.carrying.hosting.store;
-        let delete_at = self.carrying.retention.deadline(End::PassGone.keeps_for());
-        let written = store.write_pass(reading.lease, read, asked, delete_at);
-        self.carrying.write(written).await
+        let store = &self.hosting.store;
+        let delete_at = self.hosting.retention.deadline(End::PassGone.keeps_for());
+        let written = store.write_pass(context.lease, read, requested, delete_at);
+        self.hosting.write(written).await
     }
 
     /// The account is done with this host.
     async fn close(
         &self,
-        reading: &mut Reading<'_>,
+        context: &mut PageContext<'_>,
         closing: &ChangedPass,
         account: &Did,
     ) -> Result<(), StoreError> {
-        let of = std::mem::take(&mut reading.of);
-        detach_closed(&self.carrying, &reading.carry_space, account, of).await?;
+        let subscriptions = std::mem::take(&mut context.subscriptions);
+        detach_closed(&self.hosting, &context.carry_space, account, subscriptions).await?;
         self.control.publish(Topic::Subscriptions).await;
-        self.write(reading, closing, None).await
+        self.write(context, closing, None).await
     }
 
     /// What opens a carry space's records. `None` where that could not be made.
@@ -245,11 +242,14 @@ impl PassReader {
         &self,
         cache: &mut ReaderCache,
         carry_space: ContentId,
-        of: &[Subscription],
+        subscriptions: &[Subscription],
     ) -> Option<Readers> {
-        let attached: Vec<Carry> = of.iter().filter_map(|it| it.carry.clone()).collect();
-        if let Some((as_before, readers)) = cache.get(&carry_space)
-            && *as_before == attached
+        let attached: Vec<Carry> = subscriptions
+            .iter()
+            .filter_map(|it| it.carry.clone())
+            .collect();
+        if let Some((cached, readers)) = cache.get(&carry_space)
+            && *cached == attached
         {
             return Some(Arc::clone(readers));
         }
@@ -258,8 +258,8 @@ impl PassReader {
         if cache.len() >= READERS_PER_STRIPE {
             cache.clear();
         }
-        let kept = (attached, Arc::clone(&readers));
-        cache.insert(carry_space, kept);
+        let entry = (attached, Arc::clone(&readers));
+        cache.insert(carry_space, entry);
         Some(readers)
     }
 }

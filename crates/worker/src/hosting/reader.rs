@@ -12,7 +12,7 @@ use hosting::subscription::Carry;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
-use crate::opening::read_constitution;
+use crate::space::read_constitution;
 
 /// Keys to a carry space's records: one for each subscription that has it attached.
 pub(super) type Readers = Arc<[CarrySpace]>;
@@ -31,7 +31,7 @@ pub(super) struct OpenedCarrySpace {
 }
 
 /// What a record of a carry space asks for.
-pub(super) enum Says {
+pub(super) enum PassRecord {
     /// That a space be held.
     Pass(Box<Pass>),
     /// That nothing be held for it any more, by this account.
@@ -39,7 +39,7 @@ pub(super) enum Says {
     /// Unknown: the body cannot be opened or parsed. This is never evidence of deletion.
     Unreadable,
     /// Nothing: the pass was deleted or withdrawn.
-    Nothing,
+    Removed,
 }
 
 impl OpenedCarrySpace {
@@ -55,20 +55,20 @@ impl OpenedCarrySpace {
     }
 
     /// Reads a record by its current version. One that was withdrawn says nothing.
-    pub(super) fn read(&mut self, current: &StoredVersion) -> Says {
+    pub(super) fn read(&mut self, current: &StoredVersion) -> PassRecord {
         let Some((current, stands)) = self.judge.judge_stored(current) else {
-            return Says::Unreadable;
+            return PassRecord::Unreadable;
         };
         if !stands || current.version.deleted() || current.version.collection() != PASSES {
-            return Says::Nothing;
+            return PassRecord::Removed;
         }
         for reader in self.readers.iter() {
             match reader.read(&current) {
-                Ok(Entry::Pass(pass)) => return Says::Pass(pass),
-                Ok(Entry::Closed) => return Says::Closed(reader.account()),
+                Ok(Entry::Pass(pass)) => return PassRecord::Pass(pass),
+                Ok(Entry::Closed) => return PassRecord::Closed(reader.account()),
                 Err(_) => {}
             }
         }
-        Says::Unreadable
+        PassRecord::Unreadable
     }
 }

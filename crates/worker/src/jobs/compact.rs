@@ -11,7 +11,7 @@ use store::Lease;
 use super::scan::{Found, SpaceJob};
 use super::scan_interval;
 use crate::shared::Shared;
-use crate::system::{fresh_id, seconds_since_1970};
+use crate::system::{random_id, unix_seconds};
 
 pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
     let (queue, interval) = (
@@ -67,7 +67,7 @@ async fn compact(shared: &Shared, lease: &Lease, space: ContentId) -> Result<(),
     loop {
         let _permit = shared.pause.permit().await?;
         let _lock = shared.space_locks.lock(space).await;
-        let step = compaction.step(store, bucket, fresh_id()?, seconds_since_1970());
+        let step = compaction.step(store, bucket, random_id()?, unix_seconds());
         let step = step.await?;
         metrics.segments.inc_by(step.written);
         if !step.more {

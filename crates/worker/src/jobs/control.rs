@@ -13,9 +13,9 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 
 use super::flush_all;
-use crate::router::Order;
+use crate::connection::RouterCommand;
 use crate::shared::Shared;
-use crate::space::LetGo;
+use crate::space::DisconnectCause;
 
 /// Bounds the delay that a lost notification causes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -111,15 +111,18 @@ async fn disconnect(shared: Arc<Shared>, space: ContentId) -> Result<Next, Error
     ordered.sort_by_key(|it| std::cmp::Reverse(it.kind as u8));
     ordered.dedup_by_key(|it| it.kind);
     for change in ordered {
-        let who = match (change.kind, change.state) {
-            (ChangeKind::Reset, Some(_)) => LetGo::ToReadBack,
-            (ChangeKind::ReadKey, Some(state)) => LetGo::AllButOn(state.read_key),
-            (_, state) => LetGo::UnlessHeldAs(state),
+        let cause = match (change.kind, change.state) {
+            (ChangeKind::Reset, Some(_)) => DisconnectCause::RestoreNeeded,
+            (ChangeKind::ReadKey, Some(state)) => DisconnectCause::ReadKey(state.read_key),
+            (_, state) => DisconnectCause::HostingState(state),
         };
         if shared.open_spaces.is_affected(change) {
             let (done, closed) = oneshot::channel();
             // Either fails only if the router or the space's task has ended, and its peers with it.
-            let _ = shared.orders.send(Order::LetGo { space, who, done }).await;
+            let _ = shared
+                .router
+                .send(RouterCommand::Disconnect { space, cause, done })
+                .await;
             let _ = closed.await;
         }
     }
@@ -153,13 +156,13 @@ async fn complete(shared: &Shared, changes: &[SpaceChange]) -> Result<(), StoreE
 async fn flush(shared: Arc<Shared>, (): ()) -> Result<Next, Error> {
     let store = shared.store.control();
     let mut requests = store.flush_status().await?;
-    let leases = shared.held.borrow().clone();
+    let leases = shared.leases.borrow().clone();
     requests.retain(|it| it.attempted < it.requested && leases.lease_of(it.shard).is_some());
     if requests.is_empty() {
         return Ok(Next::Done);
     }
     let is_flushed = flush_all(&shared).await;
-    if !shared.held.borrow().is_uninterrupted_since(&leases) {
+    if !shared.leases.borrow().is_uninterrupted_since(&leases) {
         // A handover is not a failure: each shard's current owner tries again.
         return Ok(Next::Done);
     }

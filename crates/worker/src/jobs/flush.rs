@@ -22,7 +22,7 @@ use super::breaker::CircuitBreaker;
 use crate::config::WorkerConfig;
 use crate::shards::while_valid;
 use crate::shared::Shared;
-use crate::system::{fresh_id, seconds_since_1970};
+use crate::system::{random_id, unix_seconds};
 
 /// Each run holds one segment in memory. Compaction and deletion together lock fewer spaces than
 /// this, so runs waiting for their locks cannot take every slot.
@@ -254,7 +254,10 @@ async fn flush(shared: Arc<Shared>, space: ContentId) -> Result<Next, Error> {
         false => None,
     };
     let write = Box::pin(write_segment(&shared, &lease, space));
-    let Some(flushed) = while_valid(&shared.held, lease, write).await.transpose()? else {
+    let Some(flushed) = while_valid(&shared.leases, lease, write)
+        .await
+        .transpose()?
+    else {
         // The next run checks the lease again.
         return Ok(Next::Continue);
     };
@@ -272,8 +275,8 @@ async fn flush(shared: Arc<Shared>, space: ContentId) -> Result<Next, Error> {
 
 async fn write_segment(shared: &Shared, lease: &Lease, space: ContentId) -> Result<Flushed, Error> {
     let (store, bucket) = (&*shared.store, &shared.bucket);
-    let (now, size) = (seconds_since_1970(), shared.config.segment_bytes);
-    let writer = fresh_id()?;
+    let (now, size) = (unix_seconds(), shared.config.segment_bytes);
+    let writer = random_id()?;
     let write = async {
         match flush_space(store, bucket, lease, &space, writer, now, size).await {
             // The space was deleted while it was queued.
@@ -295,7 +298,7 @@ async fn write_segment(shared: &Shared, lease: &Lease, space: ContentId) -> Resu
 /// space failed or stalled, or a lease was paused or ended. The jobs keep retrying either way.
 pub(crate) async fn flush_all(shared: &Shared) -> bool {
     let (store, queues) = (&shared.store, &shared.queues);
-    let leases = shared.held.borrow().clone();
+    let leases = shared.leases.borrow().clone();
     queues.flush.breaker.close();
     let mut runs = FuturesUnordered::new();
     for shard in shared.shards() {
@@ -335,7 +338,7 @@ pub(crate) async fn flush_all(shared: &Shared) -> bool {
             }
         }
     }
-    is_complete && shared.held.borrow().is_uninterrupted_since(&leases)
+    is_complete && shared.leases.borrow().is_uninterrupted_since(&leases)
 }
 
 #[cfg(test)]

@@ -11,9 +11,9 @@ use store::{Lease, RetentionClock, Shard, StoreError};
 use super::metadata::RepairGuard;
 use super::scan::{Found, SpaceJob};
 use super::scan_interval;
-use crate::hosting::{begin_deleting_given_up, narrow, spaces_to_narrow};
+use crate::hosting::{expire_orphans, prune, spaces_to_prune};
 use crate::shared::Shared;
-use crate::system::seconds_since_1970;
+use crate::system::unix_seconds;
 
 /// Orphaned spaces marked for deletion per run.
 const EXPIRE_BATCH: usize = 64;
@@ -94,11 +94,11 @@ async fn defer_for_restore(shared: &Shared, shard: Shard) -> Result<bool, StoreE
 /// Marks orphaned spaces for deletion once their retention period is over.
 async fn expire(shared: Arc<Shared>, shard: Shard) -> Result<Next, Error> {
     let _permit = shared.pause.permit().await?;
-    let (Some(carrying), Some(lease)) = (&shared.carrying, shared.lease_of(shard)) else {
+    let (Some(hosting), Some(lease)) = (&shared.hosting, shared.lease_of(shard)) else {
         return Ok(Next::Done);
     };
     let interval = scan_interval(shared.config.compact_after);
-    let Some(marked) = begin_deleting_given_up(carrying, &lease, EXPIRE_BATCH).await? else {
+    let Some(marked) = expire_orphans(hosting, &lease, EXPIRE_BATCH).await? else {
         return Ok(Next::After(interval.min(BLOCKED_INTERVAL)));
     };
     if marked == 0 {
@@ -128,7 +128,7 @@ impl SpaceJob for SpaceDeletion {
         };
         let (store, bucket) = (&*shared.store, &shared.bucket);
         let _repair = RepairGuard::new(shared, lease, space);
-        let deletion = delete_space(store, bucket, lease, &space, seconds_since_1970());
+        let deletion = delete_space(store, bucket, lease, &space, unix_seconds());
         // A large space takes too long for a pause to wait, and deletion can resume anywhere.
         let Some(result) = shared.pause.unless_paused(deletion).await else {
             return Ok(Next::Continue);
@@ -175,8 +175,8 @@ impl SpaceJob for Pruning {
     const IS_PAUSABLE: bool = true;
 
     async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
-        match &shared.carrying {
-            Some(carrying) => spaces_to_narrow(carrying, lease, limit).await,
+        match &shared.hosting {
+            Some(hosting) => spaces_to_prune(hosting, lease, limit).await,
             None => Ok(Vec::new()),
         }
     }
@@ -186,8 +186,8 @@ impl SpaceJob for Pruning {
         let Some(_permit) = shared.pause.try_permit().await? else {
             return Ok(Next::Continue);
         };
-        match &shared.carrying {
-            Some(carrying) if !narrow(carrying, lease, &space).await? => Ok(Next::Continue),
+        match &shared.hosting {
+            Some(hosting) if !prune(hosting, lease, &space).await? => Ok(Next::Continue),
             _ => {
                 shared
                     .metrics

@@ -18,7 +18,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(15);
 const MAX_FILES: usize = 10_000;
 
 /// Allowance for a due flush to complete.
-const TO_WRITE: Duration = Duration::from_secs(60);
+const FLUSH_MARGIN: Duration = Duration::from_secs(60);
 
 /// How far the bucket may be behind while all is well. What an earlier process left waits twice:
 /// for that process, and for this one to look for it. A dropped body has to be gone within a day
@@ -28,7 +28,7 @@ fn bounds(config: &WorkerConfig) -> Behind {
         to_write: config
             .flush_after
             .saturating_mul(2)
-            .saturating_add(TO_WRITE),
+            .saturating_add(FLUSH_MARGIN),
         to_rewrite: config.compact_after.saturating_mul(2),
         ..Behind::default()
     }
@@ -39,10 +39,10 @@ pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
     // A host that was away for long begins over its bounds, and has as long to catch up.
     let grace = bounds.to_write;
     let metrics = &shared.metrics;
-    let lag = |what, bound| {
-        let seconds = metrics.behind_bound.with_label_values(&[what]);
+    let lag = |label, bound| {
+        let seconds = metrics.bucket_lag_bound.with_label_values(&[label]);
         seconds.set(whole_seconds(bound));
-        Lag::new(bound, grace, metrics.behind.with_label_values(&[what]))
+        Lag::new(bound, grace, metrics.bucket_lag.with_label_values(&[label]))
     };
     let lags = [
         lag("write", bounds.to_write),
@@ -161,18 +161,18 @@ mod tests {
     fn the_log_says_once_that_it_is_late_for_long_and_once_that_it_caught_up() {
         let start = Instant::now();
         let mut lag = lag();
-        let mut look = |at, behind| lag.observe(start + seconds(at), Some(seconds(behind)));
-        assert_eq!(look(0, 100), None);
-        assert_eq!(look(1, 101), None);
-        assert_eq!(look(20, 120), None);
-        assert_eq!(look(21, 121), Some(Alert::Late(seconds(121))));
-        assert_eq!(look(500, 600), None);
-        assert_eq!(look(501, 100), Some(Alert::CaughtUp));
-        assert_eq!(look(502, 0), None);
+        let mut observe = |at, behind| lag.observe(start + seconds(at), Some(seconds(behind)));
+        assert_eq!(observe(0, 100), None);
+        assert_eq!(observe(1, 101), None);
+        assert_eq!(observe(20, 120), None);
+        assert_eq!(observe(21, 121), Some(Alert::Late(seconds(121))));
+        assert_eq!(observe(500, 600), None);
+        assert_eq!(observe(501, 100), Some(Alert::CaughtUp));
+        assert_eq!(observe(502, 0), None);
         // Each time is a time of its own.
-        assert_eq!(look(600, 101), None);
-        assert_eq!(look(619, 120), None);
-        assert_eq!(look(620, 121), Some(Alert::Late(seconds(121))));
+        assert_eq!(observe(600, 101), None);
+        assert_eq!(observe(619, 120), None);
+        assert_eq!(observe(620, 121), Some(Alert::Late(seconds(121))));
     }
 
     #[test]

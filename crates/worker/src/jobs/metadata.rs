@@ -81,7 +81,7 @@ impl<'a> RepairGuard<'a> {
 
 impl Drop for RepairGuard<'_> {
     fn drop(&mut self) {
-        if !self.shared.held.borrow().is_valid(&self.lease) {
+        if !self.shared.leases.borrow().is_valid(&self.lease) {
             for delay in [Duration::ZERO, MAX_REQUEST_DELAY] {
                 let queue = &self.shared.queues.metadata_repair;
                 queue.schedule((self.space, self.lease, delay), delay);

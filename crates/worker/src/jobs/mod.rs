@@ -12,9 +12,11 @@ mod lag;
 mod locks;
 mod metadata;
 mod passes;
+mod pause;
 mod restore;
 mod scan;
 mod scrub;
+mod stale_space;
 
 use std::sync::Arc;
 
@@ -22,12 +24,13 @@ use jobs::{Job, Queue, Runner};
 use store::{Shard, Store};
 use tokio::time::{Duration, timeout};
 
-use crate::outage::StoreLog;
+use crate::database::StoreMonitor;
 use crate::shared::Shared;
 
 pub(crate) use control::read_outbox;
 pub(crate) use flush::{FlushQueue, flush_all};
 pub(crate) use locks::SpaceLocks;
+pub(crate) use pause::Pause;
 use scan::ScanQueue;
 
 /// Keeps a delay derived from a setting of zero from causing a busy loop.
@@ -99,7 +102,7 @@ impl Jobs {
     /// `raw_store` is the store without the wrapper that reports to `log`.
     pub(crate) fn start(
         shared: &Arc<Shared>,
-        log: &Arc<StoreLog>,
+        monitor: &Arc<StoreMonitor>,
         raw_store: Arc<dyn Store>,
     ) -> Jobs {
         let backup = Runner::new(shared.metrics.jobs.clone());
@@ -113,13 +116,13 @@ impl Jobs {
         lag::spawn(&maintenance, shared);
         restore::spawn(&maintenance, shared);
         scrub::spawn(&maintenance, shared);
-        let (job, context) = (Job::new("database_probe"), (Arc::clone(log), raw_store));
+        let (job, context) = (Job::new("database_probe"), (Arc::clone(monitor), raw_store));
         maintenance.spawn_periodic(
             job,
-            log.probe_interval(),
+            monitor.probe_interval(),
             context,
-            |(log, store)| async move {
-                log.probe(&*store).await;
+            |(monitor, store)| async move {
+                monitor.probe(&*store).await;
                 Ok(())
             },
         );

@@ -14,7 +14,7 @@ use crate::shared::Shared;
 const SCAN_INTERVAL: Duration = Duration::from_secs(300);
 
 pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
-    if shared.carrying.is_none() {
+    if shared.hosting.is_none() {
         return;
     }
     let (queues, job) = (&shared.queues, Job::new("passes").concurrency(2));
@@ -30,12 +30,8 @@ impl SpaceJob for Passes {
     const IS_PAUSABLE: bool = false;
 
     async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
-        match &shared.carrying {
-            Some(carrying) => {
-                carrying
-                    .spaces_with_pending_passes(lease.shard, limit)
-                    .await
-            }
+        match &shared.hosting {
+            Some(hosting) => hosting.spaces_with_pending_passes(lease.shard, limit).await,
             None => Ok(Vec::new()),
         }
     }
@@ -46,10 +42,10 @@ impl SpaceJob for Passes {
     }
 
     async fn run(shared: &Arc<Shared>, lease: &Lease, space: ContentId) -> Result<Next, Error> {
-        let Some(carrying) = &shared.carrying else {
+        let Some(hosting) = &shared.hosting else {
             return Ok(Next::Done);
         };
-        let has_more = PassReader::new(shared, carrying)
+        let has_more = PassReader::new(shared, hosting)
             .apply_page(lease, space)
             .await?;
         Ok(if has_more { Next::Continue } else { Next::Done })

@@ -9,7 +9,7 @@ use store::Lease;
 use tokio::sync::oneshot;
 
 use super::scan::{Found, SpaceJob};
-use crate::router::Order;
+use crate::connection::RouterCommand;
 use crate::shared::Shared;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(300);
@@ -33,8 +33,11 @@ impl SpaceJob for Restore {
     /// The space's own task does the work, and logs the cause of a failure.
     async fn run(shared: &Arc<Shared>, _: &Lease, space: ContentId) -> Result<Next, Error> {
         let (done, restored) = oneshot::channel();
-        let _ = shared.orders.send(Order::ReadBack { space, done }).await;
-        let is_closing = || shared.orders.is_closed() || shared.guard_for(&space).is_none();
+        let _ = shared
+            .router
+            .send(RouterCommand::Restore { space, done })
+            .await;
+        let is_closing = || shared.router.is_closed() || shared.guard_for(&space).is_none();
         match restored.await.is_ok() || is_closing() {
             true => Ok(Next::Done),
             false => Err("a space closed before it was restored; see the preceding errors".into()),

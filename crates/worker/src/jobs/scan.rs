@@ -106,7 +106,7 @@ async fn run<J: SpaceJob>((shared, spaces): Context, space: ContentId) -> Result
         return Ok(Next::Done);
     }
     let run = while_valid(
-        &shared.held,
+        &shared.leases,
         lease,
         Box::pin(J::run(&shared, &lease, space)),
     );

@@ -10,8 +10,8 @@ use tokio::time::Duration;
 
 use super::scan::{Found, SpaceJob};
 use super::scan_interval;
+use super::stale_space;
 use crate::shared::Shared;
-use crate::stale_space;
 
 /// A twentieth of one processor.
 const PACE: Pace = Pace {
@@ -23,7 +23,7 @@ const PACE: Pace = Pace {
 const VERSION_BYTES: u64 = 200;
 
 /// The part of what spaces in use may take that a proof may take beside it.
-const PART_OF_MEMORY: u64 = 4;
+const MEMORY_DIVISOR: u64 = 4;
 
 /// The outcome for a space whose files alone are proven, since its versions would take more memory than
 /// that.
@@ -32,7 +32,7 @@ const TOO_LARGE: &str = "too_large";
 pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
     let (queue, interval) = (
         &shared.queues.scrub,
-        scan_interval(shared.config.prove_after),
+        scan_interval(shared.config.scrub_interval),
     );
     let job = Job::new("scrub").backoff(Duration::from_secs(600), interval);
     queue.spawn::<Scrubber>(runner, shared, job, "scrub_scan", interval);
@@ -54,7 +54,7 @@ async fn report_age(shared: Arc<Shared>) -> Result<(), Error> {
     }
     shared
         .metrics
-        .oldest_proof
+        .oldest_scrub
         .set(oldest.as_secs().try_into()?);
     Ok(())
 }
@@ -66,7 +66,7 @@ impl SpaceJob for Scrubber {
 
     async fn find(shared: &Shared, lease: &Lease, limit: usize) -> Found {
         let mut spaces = shared.store.spaces_to_prove(lease.shard, limit).await?;
-        spaces.retain(|(_, age)| *age >= shared.config.prove_after);
+        spaces.retain(|(_, age)| *age >= shared.config.scrub_interval);
         Ok(spaces.into_iter().map(|(space, _)| space).collect())
     }
 
@@ -75,7 +75,7 @@ impl SpaceJob for Scrubber {
             return Ok(Next::Continue);
         };
         let label = outcome.as_deref().unwrap_or("failed");
-        shared.metrics.proofs.with_label_values(&[label]).inc();
+        shared.metrics.scrubs.with_label_values(&[label]).inc();
         let is_intact = outcome? == "good";
         shared.store.mark_proven(lease, &space, is_intact).await?;
         Ok(Next::Done)
@@ -86,9 +86,9 @@ impl SpaceJob for Scrubber {
 async fn outcome(shared: &Shared, space: &ContentId) -> Result<&'static str, FlushError> {
     let (store, bucket) = (&*shared.store, &shared.bucket);
     let tally = store.tally(space).await?.unwrap_or_default();
-    let memory = shared.config.space_memory as u64 / PART_OF_MEMORY;
+    let memory = shared.config.space_memory as u64 / MEMORY_DIVISOR;
     let is_too_large = tally.versions.saturating_mul(VERSION_BYTES) > memory;
-    let mut good = if is_too_large { TOO_LARGE } else { "good" };
+    let mut success_label = if is_too_large { TOO_LARGE } else { "good" };
     let progress = Progress::default();
     let scrub = || async {
         match is_too_large {
@@ -98,30 +98,34 @@ async fn outcome(shared: &Shared, space: &ContentId) -> Result<&'static str, Flu
             false => prove_space(store, bucket, space, PACE, &progress).await,
         }
     };
-    let mut proof = scrub().await?;
-    if proof.as_ref().is_some_and(Proof::needs_restore) {
+    let mut report = scrub().await?;
+    if report.as_ref().is_some_and(Proof::needs_restore) {
         stale_space::restore(shared, *space).await?;
-        good = "mended";
-        proof = scrub().await?;
+        success_label = "mended";
+        report = scrub().await?;
     }
-    let is_mended =
-        |proof: &Proof| proof.differences.is_empty() && proof.left_over_files.is_empty();
-    let Some(proof) = proof.filter(|proof| !is_mended(proof)) else {
-        return Ok(good);
+    let is_clean =
+        |report: &Proof| report.differences.is_empty() && report.left_over_files.is_empty();
+    let Some(report) = report.filter(|report| !is_clean(report)) else {
+        return Ok(success_label);
     };
-    let mended = match shared.lease_for(space) {
-        Some(lease) => mend_files(store, bucket, &lease, space, &proof).await?,
+    let repaired = match shared.lease_for(space) {
+        Some(lease) => mend_files(store, bucket, &lease, space, &report).await?,
         None => 0,
     };
-    if mended > 0 {
+    if repaired > 0 {
         tracing::warn!(
-            files = mended,
+            files = repaired,
             "files were missing or damaged in the bucket, or not known: devices are asked for what is lacking"
         );
     }
-    let differences = proof.differences.len() as u64 - mended;
+    let differences = report.differences.len() as u64 - repaired;
     if differences == 0 {
-        return Ok(if mended > 0 { "mended" } else { good });
+        return Ok(if repaired > 0 {
+            "mended"
+        } else {
+            success_label
+        });
     }
     tracing::error!(
         differences,

@@ -17,7 +17,7 @@ use tokio::time::{Duration, Instant, sleep, timeout};
 use super::assignment::assign;
 use super::heartbeat::Heartbeat;
 use super::table::LeaseTable;
-use crate::outage::StoreLog;
+use crate::database::StoreMonitor;
 use crate::shared::Shared;
 
 /// Limits how many peers redial at once.
@@ -38,7 +38,7 @@ const LEAVE_RETRY_PERIOD: Duration = Duration::from_secs(2);
 
 pub(super) struct Balancer {
     shared: Arc<Shared>,
-    log: Arc<StoreLog>,
+    monitor: Arc<StoreMonitor>,
     table: Arc<LeaseTable>,
     heartbeat: Arc<Heartbeat>,
     id: Holder,
@@ -60,7 +60,7 @@ pub(super) struct Round {
 impl Balancer {
     pub(super) fn new(
         shared: Arc<Shared>,
-        log: Arc<StoreLog>,
+        monitor: Arc<StoreMonitor>,
         table: Arc<LeaseTable>,
         heartbeat: Arc<Heartbeat>,
         id: Holder,
@@ -68,7 +68,7 @@ impl Balancer {
         Balancer {
             listener: shared.store.listen(Topic::Cluster, POLL_INTERVAL),
             shared,
-            log,
+            monitor,
             table,
             heartbeat,
             id,
@@ -109,8 +109,11 @@ impl Balancer {
 
     /// `None` after a failure, which the store's wrapper logs.
     async fn timed_round(&mut self) -> Option<Round> {
-        let (log, limit) = (Arc::clone(&self.log), self.shared.config.lease / 3);
-        log.within(StepKind::Lease, limit, self.round()).await.ok()
+        let (monitor, limit) = (Arc::clone(&self.monitor), self.shared.config.lease / 3);
+        monitor
+            .within(StepKind::Lease, limit, self.round())
+            .await
+            .ok()
     }
 
     async fn wait(&mut self, round: Option<Round>) {

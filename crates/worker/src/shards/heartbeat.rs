@@ -9,7 +9,7 @@ use store::{StepKind, StoreError, WorkerInfo, WorkerLoad};
 use tokio::time::{Duration, Instant, sleep_until};
 
 use super::table::LeaseTable;
-use crate::outage::StoreLog;
+use crate::database::StoreMonitor;
 use crate::shared::Shared;
 
 /// Short, because paused spaces wait for the renewal.
@@ -17,7 +17,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Heartbeat {
     shared: Arc<Shared>,
-    log: Arc<StoreLog>,
+    monitor: Arc<StoreMonitor>,
     table: Arc<LeaseTable>,
     worker: WorkerInfo,
     history: Mutex<History>,
@@ -33,7 +33,7 @@ struct History {
 impl Heartbeat {
     pub(super) fn new(
         shared: Arc<Shared>,
-        log: Arc<StoreLog>,
+        monitor: Arc<StoreMonitor>,
         table: Arc<LeaseTable>,
         worker: WorkerInfo,
     ) -> Heartbeat {
@@ -44,7 +44,7 @@ impl Heartbeat {
         });
         Heartbeat {
             shared,
-            log,
+            monitor,
             table,
             worker,
             history,
@@ -58,7 +58,7 @@ impl Heartbeat {
             sleep_until(next).await;
             next = Instant::now();
             match self
-                .log
+                .monitor
                 .within(StepKind::Lease, interval, self.send())
                 .await
             {

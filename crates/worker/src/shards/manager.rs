@@ -11,8 +11,8 @@ use super::balancer::Balancer;
 use super::heartbeat::Heartbeat;
 use super::leases::Leases;
 use super::table::LeaseTable;
+use crate::database::StoreMonitor;
 use crate::jobs::Jobs;
-use crate::outage::StoreLog;
 use crate::shared::Shared;
 
 /// Bounds each step of a shutdown that waits for the database.
@@ -33,7 +33,7 @@ impl LeaseManager {
     /// The store's.
     pub(crate) async fn start(
         shared: Arc<Shared>,
-        log: Arc<StoreLog>,
+        monitor: Arc<StoreMonitor>,
         id: Holder,
         leases: watch::Sender<Leases>,
     ) -> Result<LeaseManager, StoreError> {
@@ -44,11 +44,11 @@ impl LeaseManager {
             version: env!("CARGO_PKG_VERSION").to_owned(),
         };
         let table = Arc::new(LeaseTable::new(shared.clone(), leases));
-        let heartbeat = Heartbeat::new(shared.clone(), log.clone(), table.clone(), worker);
+        let heartbeat = Heartbeat::new(shared.clone(), monitor.clone(), table.clone(), worker);
         let heartbeat = Arc::new(heartbeat);
         let mut balancer = Balancer::new(
             shared.clone(),
-            log.clone(),
+            monitor.clone(),
             table.clone(),
             heartbeat.clone(),
             id,
@@ -57,7 +57,7 @@ impl LeaseManager {
         shared.store.set_draining(id, false).await?;
         heartbeat.send().await?;
         if let Err(error) = balancer.round().await {
-            deregister(&shared, &log, &table, id).await;
+            deregister(&shared, &monitor, &table, id).await;
             return Err(error);
         }
         let (stop, mut stop_requests) = mpsc::channel(1);
@@ -85,7 +85,7 @@ impl LeaseManager {
                 never = heartbeat.run() => match never {},
                 stopped = serve => stopped,
             };
-            deregister(&shared, &log, &table, id).await;
+            deregister(&shared, &monitor, &table, id).await;
             // The caller may reopen the store as soon as it has the reply.
             drop((balancer, heartbeat, table, shared));
             if let Some((reply, is_clean)) = stopped {
@@ -124,7 +124,7 @@ async fn close_spaces(shared: &Shared, table: &LeaseTable) {
     let _ = timeout(STEP_TIMEOUT, commits).await;
 }
 
-async fn deregister(shared: &Shared, log: &StoreLog, table: &LeaseTable, id: Holder) {
+async fn deregister(shared: &Shared, monitor: &StoreMonitor, table: &LeaseTable, id: Holder) {
     let leases = table.all();
     for lease in &leases {
         table.remove(lease, "released");
@@ -133,7 +133,10 @@ async fn deregister(shared: &Shared, log: &StoreLog, table: &LeaseTable, id: Hol
         shared.store.release_leases(&leases).await?;
         shared.store.deregister(id).await
     };
-    if let Err(error) = log.within(StepKind::Lease, STEP_TIMEOUT, requests).await {
+    if let Err(error) = monitor
+        .within(StepKind::Lease, STEP_TIMEOUT, requests)
+        .await
+    {
         tracing::warn!(%error, "could not deregister the worker; its leases will expire");
     }
 }

@@ -20,8 +20,8 @@ async fn a_bucket_that_takes_nothing_falls_behind_and_devices_write_on() {
         ..WorkerConfig::default()
     };
     let mut host = Running::start_through(folder, config, "db", Arc::new(vendor.clone())).await;
-    let behind = host.metrics.behind.with_label_values(&["write"]);
-    let bound = host.metrics.behind_bound.with_label_values(&["write"]);
+    let behind = host.metrics.bucket_lag.with_label_values(&["write"]);
+    let bound = host.metrics.bucket_lag_bound.with_label_values(&["write"]);
     let held = space(&[&key(1)], &[]);
     host.carry(&held).await;
     host.control.flush().await.unwrap();

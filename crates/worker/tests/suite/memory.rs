@@ -16,16 +16,16 @@ use worker::WorkerConfig;
 const BUDGET: usize = 1 << 20;
 
 async fn running(space_memory: usize) -> Running {
-    running_with(space_memory, WorkerConfig::default().wait_for_memory).await
+    running_with(space_memory, WorkerConfig::default().memory_wait_timeout).await
 }
 
-async fn running_with(space_memory: usize, wait_for_memory: Duration) -> Running {
+async fn running_with(space_memory: usize, memory_wait_timeout: Duration) -> Running {
     let config = WorkerConfig {
-        wait_for_memory,
+        memory_wait_timeout,
         verify_threads: 1,
         space_memory,
         // Nothing closes but to make room.
-        idle_close: Duration::from_secs(3_600),
+        idle_timeout: Duration::from_secs(3_600),
         ..WorkerConfig::default()
     };
     Running::start(config).await
@@ -85,7 +85,7 @@ async fn churn(host: &mut Running, count: u64, rounds: usize) -> Vec<i64> {
 async fn many_more_spaces_than_fit_are_served_one_after_the_other_and_lose_nothing() {
     let mut host = running(BUDGET).await;
     churn(&mut host, 150, 2).await;
-    let closed = host.metrics.memory_freed.with_label_values(&["closed"]);
+    let closed = host.metrics.memory_pressure.with_label_values(&["closed"]);
     assert!(closed.get() >= 250, "{} closed", closed.get());
 }
 
@@ -134,7 +134,7 @@ async fn who_waited_too_long_is_told_to_dial_again_and_may_find_room_then() {
     host.front.admit(3, spaces[1].id(), key(2).did()).await;
     assert_eq!(host.front.next_code(2).await, 1013);
     assert_eq!(host.front.next_code(3).await, 1013);
-    let refused = host.metrics.memory_freed.with_label_values(&["refused"]);
+    let refused = host.metrics.memory_pressure.with_label_values(&["refused"]);
     assert_eq!(
         refused.get(),
         1,
@@ -156,7 +156,10 @@ async fn a_space_in_use_gives_back_what_it_can_have_again() {
         .map(|n| stranger.remove(&key(n).did(), &[]))
         .collect();
     host.front.send_versions(1, &changes).await;
-    let given_back = host.metrics.memory_freed.with_label_values(&["given-back"]);
+    let given_back = host
+        .metrics
+        .memory_pressure
+        .with_label_values(&["given-back"]);
     eventually!(given_back.get() > 0);
     let record = Pen::new(key(1), space).write(&Draft::first("a", "one"));
     host.front.push(1, &record).await;

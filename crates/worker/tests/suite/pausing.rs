@@ -117,12 +117,12 @@ async fn nothing_is_proven_until_told() {
     let folder = tempfile::tempdir().unwrap();
     let counted = Counted::new(objects(&folder).await);
     let config = WorkerConfig {
-        prove_after: Duration::ZERO,
+        scrub_interval: Duration::ZERO,
         ..config()
     };
     let host = Running::start_through(folder, config, "db", Arc::new(counted.clone())).await;
     host.control.pause().await.unwrap();
-    let proven = host.metrics.proofs.with_label_values(&["good"]);
+    let proven = host.metrics.scrubs.with_label_values(&["good"]);
     host.carry(&space(&[&key(1)], &[])).await;
     host.control.flush().await.unwrap();
     counted.take();

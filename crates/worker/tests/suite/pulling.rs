@@ -20,7 +20,7 @@ fn config() -> WorkerConfig {
     WorkerConfig {
         verify_threads: 1,
         flush_after: Duration::from_millis(10),
-        pull_every: Some(Duration::from_millis(10)),
+        pull_interval: Some(Duration::from_millis(10)),
         ..WorkerConfig::default()
     }
 }

@@ -23,7 +23,7 @@ fn config() -> WorkerConfig {
 /// All the time.
 fn scrubbing() -> WorkerConfig {
     WorkerConfig {
-        prove_after: Duration::ZERO,
+        scrub_interval: Duration::ZERO,
         ..config()
     }
 }
@@ -49,7 +49,7 @@ async fn store_some() -> (tempfile::TempDir, Constitution, Pen) {
 }
 
 fn proofs(host: &Running, outcome: &str) -> u64 {
-    host.metrics.proofs.with_label_values(&[outcome]).get()
+    host.metrics.scrubs.with_label_values(&[outcome]).get()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -86,7 +86,7 @@ async fn a_space_is_proven_in_the_background_and_its_age_told() {
     let host = Running::start_again(folder, scrubbing(), "db").await;
     eventually!(proofs(&host, "good") >= 2);
     assert_eq!(proofs(&host, "differs") + proofs(&host, "failed"), 0);
-    eventually!(host.metrics.oldest_proof.get() < 600);
+    eventually!(host.metrics.oldest_scrub.get() < 600);
     assert!(host.stop().await.0);
 }
 

@@ -434,7 +434,7 @@ async fn a_failing_store_refuses_no_handshake() {
 async fn shards_commit_concurrently_up_to_the_limit() {
     let cluster = Cluster::new(AN_HOUR).await;
     let config = WorkerConfig {
-        commits_at_once: 2,
+        max_concurrent_commits: 2,
         ..config(AN_HOUR)
     };
     let mut host = Running::start_on(config, cluster.store.clone(), id(1)).await;

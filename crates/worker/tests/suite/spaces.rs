@@ -22,7 +22,7 @@ use worker::WorkerConfig;
 fn quick() -> WorkerConfig {
     WorkerConfig {
         verify_threads: 1,
-        idle_close: Duration::from_millis(50),
+        idle_timeout: Duration::from_millis(50),
         ..WorkerConfig::default()
     }
 }
@@ -74,7 +74,7 @@ async fn an_idle_space_is_closed_and_opened_again_with_what_it_had() {
 #[tokio::test]
 async fn whoever_comes_while_a_space_closes_gets_an_answer() {
     let config = WorkerConfig {
-        idle_close: Duration::from_micros(300),
+        idle_timeout: Duration::from_micros(300),
         ..quick()
     };
     let (mut host, space, _) = running(config).await;
@@ -485,7 +485,7 @@ async fn who_makes_work_in_many_spaces_has_no_more_for_that() {
         ..EngineConfig::default()
     };
     let (mut host, first, mut pen) = running(WorkerConfig {
-        work_per_address: 50_000,
+        cpu_micros_per_address: 50_000,
         engine: Arc::new(engine),
         ..quick()
     })

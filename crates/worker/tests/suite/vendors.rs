@@ -26,7 +26,7 @@ const WRITES: usize = 80;
 fn config() -> WorkerConfig {
     WorkerConfig {
         verify_threads: 1,
-        idle_close: Duration::from_millis(50),
+        idle_timeout: Duration::from_millis(50),
         flush_after: Duration::from_millis(5),
         compact_after: Duration::ZERO,
         segment_bytes: 8_000,

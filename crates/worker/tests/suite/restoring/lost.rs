@@ -19,7 +19,7 @@ use testkit::pen::{Draft, Pen, id_of, key, space};
 pub(crate) fn config() -> WorkerConfig {
     WorkerConfig {
         verify_threads: 1,
-        idle_close: Duration::from_millis(50),
+        idle_timeout: Duration::from_millis(50),
         segment_bytes: 1,
         ..WorkerConfig::default()
     }

@@ -251,7 +251,7 @@ async fn files_are_found_in_the_bucket_and_come_to_be_proven() {
     };
     // Not while this looks.
     let config = WorkerConfig {
-        prove_after: Duration::from_secs(1 << 30),
+        scrub_interval: Duration::from_secs(1 << 30),
         ..config()
     };
     let host = start_anew(folder, &lost, config).await;
@@ -259,6 +259,6 @@ async fn files_are_found_in_the_bucket_and_come_to_be_proven() {
     let kept = host.store.kept_file(&place.space, &place.file).await;
     assert_eq!(kept.unwrap().unwrap().writer, place.writer);
     let to_prove = host.store.spaces_to_prove(Shard(0), 1).await.unwrap();
-    assert!(to_prove[0].1 >= WorkerConfig::default().prove_after);
+    assert!(to_prove[0].1 >= WorkerConfig::default().scrub_interval);
     assert!(host.stop().await.0);
 }

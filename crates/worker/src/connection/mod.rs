@@ -1,0 +1,224 @@
+//! The worker's half of a connection: parses a peer's messages in order and forwards them to the
+//! space's task.
+//!
+//! The link window bounds the queue. While the space is busy no credit is returned, so the
+//! front-end stops reading the socket. The router never waits for a connection.
+
+mod parser;
+mod router;
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use engine::{Lane, Party, PeerId, PeerMessage};
+use futures::FutureExt;
+use link::LinkSender;
+use link::{ConnectionId, ToFront};
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_sync::close::Close;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::scheduling::Submitter;
+use crate::space::Input;
+use parser::{ParseError, Parser, UNRESERVED_BYTES};
+pub(crate) use router::{Router, RouterCommand};
+
+/// Messages that may wait for a connection's task. It holds a full link window of the smallest
+/// sync messages, so a burst gets backpressure instead of a close.
+const QUEUE_CAPACITY: usize = link::INBOUND_WINDOW / 64;
+
+/// Pauses a connection, and holds its reserved memory, until dropped. The space drops it once it
+/// has handled all earlier messages of the connection.
+#[derive(Debug)]
+pub(crate) struct Barrier {
+    _reservation: Option<OwnedSemaphorePermit>,
+    _passed: oneshot::Sender<()>,
+}
+
+/// What the task that hears the link keeps of a connection.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    messages: mpsc::Sender<Inbound>,
+    credit: Arc<PendingCredit>,
+    _connected: DropGuard,
+}
+
+#[derive(Debug)]
+enum Inbound {
+    Message(Bytes),
+    Oversized,
+}
+
+/// Bytes the socket took that the engine has not been told of.
+#[derive(Debug, Default)]
+struct PendingCredit {
+    bytes: AtomicUsize,
+    added: Notify,
+}
+
+/// A peer that proved itself.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AuthenticatedPeer {
+    pub(crate) connection: ConnectionId,
+    pub(crate) did: Did,
+    pub(crate) read_key: Option<Did>,
+    pub(crate) address: u64,
+}
+
+impl Connection {
+    /// Starts a connection's task, which first has its peer join.
+    pub(crate) fn start(
+        authenticated: AuthenticatedPeer,
+        space_id: ContentId,
+        space: mpsc::Sender<Input>,
+        to_front: LinkSender<ToFront>,
+        parser: Arc<Parser>,
+    ) -> Connection {
+        let (messages, inbound) = mpsc::channel(QUEUE_CAPACITY);
+        let connection = authenticated.connection;
+        let task = Task {
+            connection,
+            from: Submitter {
+                lane: Lane::Bulk,
+                space: space_id,
+                party: Party::Address(authenticated.address),
+                peer: PeerId(connection.0),
+            },
+            space,
+            parser,
+            credit: Arc::default(),
+            disconnected: CancellationToken::new(),
+        };
+        let handle = Connection {
+            messages,
+            credit: Arc::clone(&task.credit),
+            _connected: task.disconnected.clone().drop_guard(),
+        };
+        tokio::spawn(async move {
+            if let Err(close) = task.run(authenticated, inbound).await {
+                let code = close.code();
+                let _ = to_front.send(ToFront::Close { connection, code }).await;
+            }
+        });
+        handle
+    }
+
+    /// Takes a message; false where more wait than the window allows.
+    pub(crate) fn try_enqueue(&self, bytes: Bytes) -> bool {
+        // A task that is gone closes its connection itself.
+        !matches!(
+            self.messages.try_send(Inbound::Message(bytes)),
+            Err(TrySendError::Full(_))
+        )
+    }
+
+    /// Reports a message that the front-end dropped for its size.
+    pub(crate) fn report_oversized(&self) {
+        let _ = self.messages.try_send(Inbound::Oversized);
+    }
+
+    /// The socket took so many bytes.
+    pub(crate) fn add_credit(&self, bytes: usize) {
+        self.credit.bytes.fetch_add(bytes, Ordering::AcqRel);
+        self.credit.added.notify_one();
+    }
+}
+
+struct Task {
+    connection: ConnectionId,
+    from: Submitter,
+    space: mpsc::Sender<Input>,
+    parser: Arc<Parser>,
+    credit: Arc<PendingCredit>,
+    disconnected: CancellationToken,
+}
+
+impl Task {
+    /// Runs until the peer disconnects, or fails with the reason to close its socket.
+    async fn run(
+        self,
+        authenticated: AuthenticatedPeer,
+        inbound: mpsc::Receiver<Inbound>,
+    ) -> Result<(), Close> {
+        let connection = self.connection;
+        self.send(Input::Join(authenticated)).await?;
+        // Credit must keep flowing while a message waits: the engine may need it to make progress.
+        let result = tokio::select! {
+            biased;
+            () = self.space.closed() => Err(Close::InternalError),
+            result = self.forward_credit() => result,
+            result = AssertUnwindSafe(self.forward_messages(inbound)).catch_unwind() => {
+                result.unwrap_or(Err(Close::InternalError))
+            }
+        };
+        let _ = self.send(Input::Leave { connection }).await;
+        result
+    }
+
+    async fn forward_credit(&self) -> Result<(), Close> {
+        let connection = self.connection;
+        loop {
+            self.credit.added.notified().await;
+            let bytes = self.credit.bytes.swap(0, Ordering::AcqRel);
+            self.send(Input::Credit { connection, bytes }).await?;
+        }
+    }
+
+    async fn forward_messages(&self, mut inbound: mpsc::Receiver<Inbound>) -> Result<(), Close> {
+        let connection = self.connection;
+        let forward = |message, bytes| {
+            self.send(Input::Message {
+                connection,
+                message,
+                bytes,
+            })
+        };
+        // Since the last barrier.
+        let mut excess = 0;
+        while let Some(next) = inbound.recv().await {
+            let Inbound::Message(bytes) = next else {
+                forward(PeerMessage::Oversized, 0).await?;
+                continue;
+            };
+            let length = bytes.len();
+            // Boxed to keep idle connections small.
+            let parsing = Box::pin(self.parser.parse(self.from, bytes, &self.disconnected));
+            let parsed = match parsing.await {
+                Ok(parsed) => parsed,
+                Err(ParseError::Disconnected) => break,
+                Err(ParseError::Panicked) => return Err(Close::InternalError),
+                Err(ParseError::TooLarge) => {
+                    forward(PeerMessage::Oversized, 0).await?;
+                    return Err(Close::TooBig);
+                }
+            };
+            forward(parsed.message, length).await?;
+            excess += parsed.excess;
+            if excess > UNRESERVED_BYTES {
+                let (sender, passed) = oneshot::channel();
+                let barrier = Barrier {
+                    _reservation: parsed.reservation,
+                    _passed: sender,
+                };
+                self.send(Input::Barrier(connection, barrier)).await?;
+                tokio::select! {
+                    _ = passed => excess = 0,
+                    () = self.disconnected.cancelled() => break,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&self, input: Input) -> Result<(), Close> {
+        self.space
+            .send(input)
+            .await
+            .map_err(|_| Close::InternalError)
+    }
+}

@@ -1,0 +1,225 @@
+//! Parses peers' messages within CPU and memory bounds.
+//!
+//! Other budgets count a message by its length. That suits ordinary messages, but dense JSON such
+//! as `[0,0,…]` takes over 30 times its length to parse. The excess is reserved here first.
+
+use std::panic::catch_unwind;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::PeerMessage;
+use link::consume_budget_for;
+use minca_record::json::{Value, count_values};
+use minca_sync::envelope::{Envelope, Kind};
+use minca_sync::frame::Frame;
+use minca_sync::message::{Message, limit_passed};
+use prometheus::IntCounterVec;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
+
+use crate::config::WorkerConfig;
+use crate::metrics::WorkerMetrics;
+use crate::scheduling::{CpuPool, FairSemaphore, Submitter, cost_of_bytes};
+
+/// Longer messages are parsed on the pool instead of the connection's task.
+const MAX_INLINE_BYTES: usize = 32 << 10;
+/// Longer messages could occupy a pool thread for a second, so they get a thread that the
+/// operating system can preempt.
+const MAX_POOLED_BYTES: usize = 1 << 20;
+/// Upper bound on those threads (04 §7.2).
+const MAX_LARGE_PARSES: usize = 4;
+/// An ordinary message has at most one JSON value per this many bytes.
+const BYTES_PER_VALUE: usize = 8;
+/// Excess bytes that a connection may hold without a reservation, so that small messages never
+/// wait for another peer.
+pub(crate) const UNRESERVED_BYTES: usize = 128 << 10;
+
+pub(crate) struct Parser {
+    pool: Arc<CpuPool>,
+    large_parses: FairSemaphore,
+    /// One permit per byte.
+    memory: Arc<Semaphore>,
+    memory_limit: usize,
+    /// Orders the waiters for `memory` fairly.
+    memory_queue: FairSemaphore,
+    limited: IntCounterVec,
+}
+
+pub(crate) struct Parsed {
+    pub(crate) message: PeerMessage,
+    /// Bytes of memory beyond those of an ordinary message of this length.
+    pub(crate) excess: usize,
+    /// Covers `excess` if that is over [`UNRESERVED_BYTES`].
+    pub(crate) reservation: Option<OwnedSemaphorePermit>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ParseError {
+    /// The message needs more than the whole memory budget.
+    TooLarge,
+    /// The peer disconnected while the message waited for memory or a thread.
+    Disconnected,
+    Panicked,
+}
+
+impl Parser {
+    pub(crate) fn new(
+        pool: Arc<CpuPool>,
+        config: &WorkerConfig,
+        metrics: &WorkerMetrics,
+    ) -> Parser {
+        let memory_limit = config.parse_memory.min(Semaphore::MAX_PERMITS);
+        Parser {
+            pool,
+            large_parses: FairSemaphore::new((config.verify_threads / 2).min(MAX_LARGE_PARSES)),
+            memory: Arc::new(Semaphore::new(memory_limit)),
+            memory_limit,
+            memory_queue: FairSemaphore::new(1),
+            limited: metrics.limited.clone(),
+        }
+    }
+
+    /// Parses one message. Waiting ends on `disconnected`, because the front-end's budget no longer
+    /// covers the message from then on.
+    pub(crate) async fn parse(
+        &self,
+        from: Submitter,
+        bytes: Bytes,
+        disconnected: &CancellationToken,
+    ) -> Result<Parsed, ParseError> {
+        let length = bytes.len();
+        let cost = cost_of_bytes(length);
+        let is_large = length > MAX_POOLED_BYTES;
+        let excess = if is_large {
+            let bytes = bytes.clone();
+            let scan = self.pool.run(from, cost, move || excess_memory(&bytes));
+            scan.await.ok_or(ParseError::Panicked)?
+        } else {
+            consume_budget_for(length).await;
+            excess_memory(&bytes)
+        };
+        let admission = async {
+            let reservation = self.reserve(from, excess).await?;
+            let thread = match is_large {
+                true => Some(self.large_parses.acquire(from, length).await),
+                false => None,
+            };
+            Ok((reservation, thread))
+        };
+        let (reservation, _thread) = tokio::select! {
+            biased;
+            admitted = admission => admitted?,
+            () = disconnected.cancelled() => return Err(ParseError::Disconnected),
+        };
+        let work = move || read(&bytes);
+        let result = if is_large {
+            tokio::task::spawn_blocking(work).await.ok()
+        } else if length > MAX_INLINE_BYTES {
+            self.pool.run(from, cost, work).await
+        } else {
+            catch_unwind(work).ok()
+        };
+        let (message, limit) = result.ok_or(ParseError::Panicked)?;
+        if let Some(limit) = limit {
+            self.count(limit);
+        }
+        Ok(Parsed {
+            message,
+            excess,
+            reservation,
+        })
+    }
+
+    async fn reserve(
+        &self,
+        from: Submitter,
+        bytes: usize,
+    ) -> Result<Option<OwnedSemaphorePermit>, ParseError> {
+        if bytes <= UNRESERVED_BYTES {
+            return Ok(None);
+        }
+        if bytes > self.memory.available_permits() {
+            self.count("parse-memory");
+        }
+        let permits = u32::try_from(bytes).ok();
+        let permits = permits.filter(|_| bytes <= self.memory_limit);
+        let permits = permits.ok_or(ParseError::TooLarge)?;
+        let _front = self.memory_queue.acquire(from, bytes).await;
+        Ok(Arc::clone(&self.memory)
+            .acquire_many_owned(permits)
+            .await
+            .ok())
+    }
+
+    fn count(&self, limit: &str) {
+        self.limited.with_label_values(&[limit]).inc();
+    }
+}
+
+fn excess_memory(text: &[u8]) -> usize {
+    let extra_values = count_values(text).saturating_sub(text.len() / BYTES_PER_VALUE);
+    // A value exists twice while its array is moved off the parser's stack.
+    extra_values * 2 * size_of::<Value>()
+}
+
+/// Unwraps (04 §9) and checks (05 §4) a data message. Also names the limit it exceeds, if any.
+fn read(bytes: &[u8]) -> (PeerMessage, Option<&'static str>) {
+    let envelope = match Envelope::read(Frame::Binary(bytes)) {
+        Ok(Some(envelope)) => envelope,
+        Ok(None) => return (PeerMessage::Ignored, None),
+        Err(_) => return (PeerMessage::Malformed, None),
+    };
+    let message = match envelope.kind {
+        Kind::Sync => {
+            let limit = limit_passed(&envelope.payload);
+            return (read_sync(envelope.payload), limit);
+        }
+        Kind::Who => PeerMessage::Who(envelope.payload),
+        Kind::Live => PeerMessage::Live,
+        Kind::Other(_) => PeerMessage::Ignored,
+    };
+    (message, None)
+}
+
+fn read_sync(payload: Value) -> PeerMessage {
+    match Message::read(payload) {
+        Ok(Message::Versions(mut message)) => {
+            // Freeing junk can be slow, so do it here instead of on the space's task.
+            message.versions.retain(|entry| entry.as_object().is_some());
+            PeerMessage::Sync(Message::Versions(message))
+        }
+        Ok(message) => PeerMessage::Sync(message),
+        Err(_) => PeerMessage::Ignored,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use minca_record::content_id::ContentId;
+
+    #[tokio::test]
+    async fn only_large_messages_wait_for_a_thread_and_only_while_connected() {
+        let metrics = WorkerMetrics::register(&prometheus::Registry::new()).unwrap();
+        let config = WorkerConfig {
+            verify_threads: 1,
+            ..WorkerConfig::default()
+        };
+        let parser = Parser::new(Arc::new(CpuPool::start(1).unwrap()), &config, &metrics);
+        let from = Submitter::host(ContentId::of(b"a"));
+        let disconnected = CancellationToken::new();
+        disconnected.cancel();
+        let error = async |length| {
+            let bytes = vec![b' '; length].into();
+            parser.parse(from, bytes, &disconnected).await.err()
+        };
+        let thread = parser.large_parses.acquire(from, 1).await;
+        assert_eq!(error(MAX_POOLED_BYTES).await, None);
+        assert_eq!(
+            error(MAX_POOLED_BYTES + 1).await,
+            Some(ParseError::Disconnected)
+        );
+        drop(thread);
+        assert_eq!(error(MAX_POOLED_BYTES + 1).await, None);
+    }
+}

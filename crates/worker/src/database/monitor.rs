@@ -1,0 +1,292 @@
+//! Tracks database outages for the log, the metrics and `/ready`.
+//!
+//! A database can fail in part: a full disk rejects commits but serves reads and lease renewals.
+//! Failures are therefore tracked per kind of operation. Each one also schedules a write probe,
+//! which keeps the state current when an unready host gets no traffic.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use prometheus::IntCounterVec;
+use store::{StepKind, Store, StoreError};
+use tokio::time::{Duration, Instant, timeout};
+
+/// An outage ends after this long without a failure: dead connections are found one by one.
+const SETTLE: Duration = Duration::from_secs(1);
+/// Failures further apart than this are unrelated. Commits are retried at least every 5 s.
+const MAX_GAP: Duration = Duration::from_secs(15);
+/// A failed operation that is not retried within this time no longer keeps an outage open.
+const ABANDONED: Duration = Duration::from_secs(60);
+/// With the probe interval, less than [`MAX_GAP`].
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The error of an operation that the worker stopped waiting for.
+pub(crate) fn timed_out() -> StoreError {
+    StoreError::Unavailable(
+        "it did not answer in time; check its load, its locks and the network".to_owned(),
+    )
+}
+
+/// Ordered so that the success of a step vouches for the steps before it, but not for the probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Operation {
+    Store(StepKind),
+    Probe,
+}
+
+impl Operation {
+    fn label(self) -> &'static str {
+        match self {
+            Operation::Store(StepKind::Read) => "read",
+            Operation::Store(StepKind::Lease) => "lease",
+            Operation::Store(StepKind::Segment) => "segment",
+            Operation::Store(StepKind::Space) => "space",
+            Operation::Store(StepKind::Commit) => "commit",
+            Operation::Probe => "probe",
+        }
+    }
+}
+
+/// Observes the result of every store operation.
+#[derive(Debug)]
+pub(crate) struct StoreMonitor {
+    outage: Mutex<Option<Outage>>,
+    probe_due: AtomicBool,
+    /// How long an operation must keep failing before the host is unready.
+    grace: Duration,
+    failures: IntCounterVec,
+}
+
+impl StoreMonitor {
+    /// `failures` counts failed operations by kind. `lease` is the duration of a lease.
+    pub(crate) fn new(failures: IntCounterVec, lease: Duration) -> StoreMonitor {
+        StoreMonitor {
+            outage: Mutex::new(None),
+            probe_due: AtomicBool::new(false),
+            // A lease that cannot be renewed is paused after the same time.
+            grace: lease.min(MAX_GAP) * 2 / 3,
+            failures,
+        }
+    }
+
+    /// Records the result of an operation.
+    pub(crate) fn record<T>(&self, kind: StepKind, result: &Result<T, StoreError>) {
+        match result {
+            Ok(_) | Err(StoreError::Fenced | StoreError::NotHeld | StoreError::Deleting) => {
+                self.succeeded(Operation::Store(kind));
+            }
+            Err(error) => self.failed(Operation::Store(kind), error),
+        }
+    }
+
+    /// Runs `operation` for at most `limit`, and records a timeout as a failure.
+    pub(crate) async fn within<T>(
+        &self,
+        kind: StepKind,
+        limit: Duration,
+        operation: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        timeout(limit, operation).await.unwrap_or_else(|_| {
+            self.failed(Operation::Store(kind), &timed_out());
+            Err(timed_out())
+        })
+    }
+
+    /// How often to call [`StoreLog::probe`].
+    pub(crate) fn probe_interval(&self) -> Duration {
+        self.grace / 4
+    }
+
+    /// Probes the store if anything has failed since the last probe began.
+    pub(crate) async fn probe(&self, store: &dyn Store) {
+        if self.probe_due.swap(false, Ordering::Relaxed) {
+            match timeout(PROBE_TIMEOUT, store.probe()).await {
+                Ok(Ok(())) => self.succeeded(Operation::Probe),
+                Ok(Err(error)) => self.failed(Operation::Probe, &error),
+                Err(_) => self.failed(Operation::Probe, &timed_out()),
+            }
+        }
+    }
+
+    /// The latest cause of the current outage, if there is one.
+    pub(crate) fn cause(&self) -> Option<String> {
+        Some(self.outage.lock().as_ref()?.logged.clone())
+    }
+
+    /// The cause of a failure that has outlasted the grace period and is still occurring.
+    pub(crate) fn persistent_failure(&self) -> Option<String> {
+        let outage = self.outage.lock();
+        let streak = outage.as_ref()?.streaks.values().rfind(|streak| {
+            streak.last - streak.since >= self.grace && streak.last.elapsed() < MAX_GAP
+        })?;
+        Some(streak.cause.clone())
+    }
+
+    fn failed(&self, operation: Operation, error: &StoreError) {
+        self.failures.with_label_values(&[operation.label()]).inc();
+        self.probe_due.store(true, Ordering::Relaxed);
+        // These may concern a single space. The probe finds out whether they affect all.
+        let is_isolated = operation != Operation::Probe
+            && matches!(error, StoreError::Corrupt(_) | StoreError::Aborted(_));
+        if is_isolated && matches!(error, StoreError::Corrupt(_)) {
+            tracing::error!(%error, "a database operation failed");
+            return;
+        }
+        let (now, cause) = (Instant::now(), error.to_string());
+        let mut outage = self.outage.lock();
+        let outage = outage.get_or_insert_with(|| {
+            tracing::error!(%error, "database operations are failing; retrying");
+            Outage {
+                began: now,
+                logged: cause.clone(),
+                recent_causes: BTreeMap::new(),
+                streaks: BTreeMap::new(),
+                healthy_since: None,
+            }
+        });
+        outage.recent_causes.retain(|_, seen| now - *seen < MAX_GAP);
+        if outage.recent_causes.insert(cause.clone(), now).is_none() && outage.logged != cause {
+            tracing::error!(%error, "the database outage has a new cause");
+            outage.logged.clone_from(&cause);
+        }
+        let since = match outage.streaks.get(&operation) {
+            Some(streak) if !is_isolated && now - streak.last < MAX_GAP => streak.since,
+            _ => now,
+        };
+        outage.streaks.insert(
+            operation,
+            Streak {
+                since,
+                last: now,
+                cause,
+            },
+        );
+        outage.healthy_since = None;
+    }
+
+    fn succeeded(&self, operation: Operation) {
+        let mut guard = self.outage.lock();
+        let Some(outage) = &mut *guard else { return };
+        // A probe that never reproduced the failure does not show that it has ended.
+        if operation == Operation::Probe && !outage.streaks.contains_key(&operation) {
+            return;
+        }
+        outage
+            .streaks
+            .retain(|failing, streak| *failing > operation && streak.last.elapsed() < ABANDONED);
+        if outage.streaks.is_empty() {
+            let since = *outage.healthy_since.get_or_insert_with(Instant::now);
+            if since.elapsed() >= SETTLE {
+                let seconds = (since - outage.began).as_secs_f64();
+                tracing::info!(seconds, "the database has recovered");
+                *guard = None;
+            }
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Outage {
+    began: Instant,
+    /// The cause that was logged last.
+    logged: String,
+    /// When each cause was last seen, so that alternating causes are logged once each.
+    recent_causes: BTreeMap<String, Instant>,
+    streaks: BTreeMap<Operation, Streak>,
+    healthy_since: Option<Instant>,
+}
+
+/// Consecutive failures of one kind of operation.
+#[derive(Debug)]
+struct Streak {
+    since: Instant,
+    last: Instant,
+    cause: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    const COMMIT: Operation = Operation::Store(StepKind::Commit);
+
+    fn monitor() -> StoreMonitor {
+        let failures = IntCounterVec::new(prometheus::opts!("failures", "help"), &["step"]);
+        StoreMonitor::new(failures.unwrap(), Duration::from_secs(15))
+    }
+
+    /// Fails `operation` once a second while lease renewals succeed.
+    async fn fail_for(
+        monitor: &StoreMonitor,
+        seconds: u32,
+        operation: Operation,
+        error: StoreError,
+    ) {
+        for _ in 0..seconds {
+            advance(Duration::from_secs(1)).await;
+            monitor.failed(operation, &error);
+            monitor.record(StepKind::Lease, &Ok(()));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failing_commits_are_persistent_after_the_grace_period_until_one_succeeds() {
+        let monitor = monitor();
+        fail_for(&monitor, 9, COMMIT, timed_out()).await;
+        assert_eq!(monitor.persistent_failure(), None);
+        monitor.succeeded(Operation::Probe);
+        fail_for(&monitor, 2, COMMIT, timed_out()).await;
+        assert_eq!(monitor.persistent_failure(), Some(timed_out().to_string()));
+        monitor.succeeded(COMMIT);
+        assert_eq!(monitor.persistent_failure(), None);
+        assert!(monitor.cause().is_some());
+        advance(SETTLE).await;
+        monitor.record(StepKind::Read, &Ok(()));
+        assert_eq!(monitor.cause(), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failure_that_is_not_retried_expires() {
+        let monitor = monitor();
+        fail_for(&monitor, 11, COMMIT, timed_out()).await;
+        advance(MAX_GAP).await;
+        assert_eq!(monitor.persistent_failure(), None);
+        for wait in [ABANDONED, SETTLE] {
+            advance(wait).await;
+            monitor.record(StepKind::Lease, &Ok(()));
+        }
+        assert_eq!(monitor.cause(), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn errors_of_one_space_are_persistent_only_if_the_probe_has_them_too() {
+        for kind in [StoreError::Aborted, StoreError::Corrupt] {
+            let monitor = monitor();
+            fail_for(&monitor, 60, COMMIT, kind(String::new())).await;
+            assert_eq!(monitor.persistent_failure(), None);
+            fail_for(&monitor, 11, Operation::Probe, kind(String::new())).await;
+            monitor.succeeded(COMMIT);
+            assert!(monitor.persistent_failure().is_some());
+            monitor.succeeded(Operation::Probe);
+            assert_eq!(monitor.persistent_failure(), None);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn alternating_causes_are_logged_once_each() {
+        let monitor = monitor();
+        for (cause, logged) in [("a", "a"), ("b", "b"), ("a", "b"), ("c", "c")] {
+            fail_for(
+                &monitor,
+                1,
+                COMMIT,
+                StoreError::Unavailable(cause.to_owned()),
+            )
+            .await;
+            assert!(monitor.cause().unwrap().ends_with(logged));
+        }
+    }
+}

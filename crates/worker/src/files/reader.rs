@@ -1,0 +1,271 @@
+//! Reading files from the bucket for a peer, as fast as its socket takes them.
+//!
+//! One request to the bucket brings all the chunks of one reply. What came of it
+//! becomes messages a few at a time, so that a slow peer costs little more than its place, and in
+//! turns, so that whoever asks for little doesn't wait for whoever asks for much, or from many
+//! sockets.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use bucket::{BucketError, FilePlace};
+use bytes::{Bytes, BytesMut};
+use engine::{FileFrame, FileRead, file_frames};
+use futures::stream::{BoxStream, StreamExt};
+use minca_record::files::{CHUNK, ChunkList, chunk_count, chunk_len};
+use minca_sync::message::{Asked, MAX_FILE_BYTES, Part, WantFile};
+use store::KeptFile;
+
+use super::cache::{FileCache, read_cached};
+use crate::scheduling::{Submitter, cost_of_bytes};
+use crate::shared::Shared;
+
+/// Bytes made into messages at once.
+const BATCH_BYTES: usize = 4 * MAX_FILE_BYTES;
+
+/// How often a request is made that brings nothing more.
+const MAX_ATTEMPTS: usize = 3;
+
+/// A `want-file` being answered from the bucket.
+pub(crate) struct FileReader {
+    shared: Arc<Shared>,
+    /// For whom.
+    from: Submitter,
+    want: WantFile,
+    state: State,
+    attempts_left: usize,
+}
+
+enum State {
+    /// It isn't known yet what is held.
+    New,
+    /// The next byte of the file to send, the end, and what the bucket sends.
+    Chunks {
+        file: KeptFile,
+        offset: u64,
+        end: u64,
+        body: Option<BoxStream<'static, Result<Bytes, BucketError>>>,
+        buffer: BytesMut,
+        /// What is to be sent, where the file is in memory. Shared with whoever else reads it.
+        cached: Option<Bytes>,
+    },
+    Done,
+}
+
+impl FileReader {
+    pub(crate) fn new(shared: Arc<Shared>, from: Submitter, want: WantFile) -> FileReader {
+        FileReader {
+            shared,
+            from,
+            want,
+            state: State::New,
+            attempts_left: MAX_ATTEMPTS,
+        }
+    }
+
+    /// The next messages of the answer, and what is missing once all was read.
+    pub(crate) async fn next(&mut self) -> FileRead {
+        if matches!(self.state, State::New) {
+            let file = self
+                .shared
+                .store
+                .kept_file(&self.from.space, &self.want.file)
+                .await;
+            // What the store can't say now is missing now: it can be asked for again.
+            let file = file.ok().flatten();
+            let Some(file) = file else {
+                return self.missing_from(0);
+            };
+            let mut cached = None;
+            if FileCache::is_cacheable(file.named.size) {
+                let read = read_cached(&self.shared, self.from.space, &file).await;
+                cached = self.ok_or_log(read).flatten();
+                if cached.is_none() {
+                    return self.missing_from(0);
+                }
+            }
+            match &self.want.asked {
+                Asked::List => return self.list(&file, cached).await,
+                Asked::Chunks(chunks) => self.state = State::of(file, chunks, cached),
+            }
+        }
+        match self.next_frames().await {
+            Some(messages) => FileRead {
+                messages,
+                missing: None,
+            },
+            None => match &self.state {
+                State::Chunks { offset, end, .. } => {
+                    // A chunk that broke off is missing; the last may be shorter than others.
+                    let from = match offset == end {
+                        true => offset.div_ceil(CHUNK),
+                        false => offset / CHUNK,
+                    };
+                    self.missing_from(u32::try_from(from).unwrap_or(u32::MAX))
+                }
+                State::New | State::Done => self.missing_from(u32::MAX),
+            },
+        }
+    }
+
+    /// Ends the answer: what was asked for from this chunk on is missing.
+    fn missing_from(&mut self, chunk: u32) -> FileRead {
+        self.state = State::Done;
+        let is_missing = |part: &Part| match part {
+            Part::Chunk(index) => *index >= chunk,
+            Part::List => chunk == 0,
+        };
+        FileRead {
+            messages: Vec::new(),
+            missing: Some(self.want.asked.parts().filter(is_missing).collect()),
+        }
+    }
+
+    async fn list(&mut self, file: &KeptFile, cached: Option<Bytes>) -> FileRead {
+        let list = match cached {
+            Some(bytes) => ChunkList::of_file(&bytes),
+            None => {
+                let (location, size) = (self.location(file), file.named.size);
+                let list = self.shared.bucket.chunk_list(&location, size).await;
+                self.ok_or_log(list).flatten()
+            }
+        };
+        let Some(list) = list else {
+            return self.missing_from(0);
+        };
+        let bytes = Bytes::copy_from_slice(list.as_bytes());
+        let Some(messages) = self.encode(Part::List, 0, bytes).await else {
+            return self.missing_from(0);
+        };
+        self.state = State::Done;
+        FileRead {
+            messages,
+            missing: Some(Vec::new()),
+        }
+    }
+
+    /// Some messages of the chunks; `None` once there are no more to be had.
+    async fn next_frames(&mut self) -> Option<Vec<FileFrame>> {
+        loop {
+            let State::Chunks {
+                file,
+                offset,
+                end,
+                body,
+                buffer,
+                cached,
+            } = &mut self.state
+            else {
+                return None;
+            };
+            if offset == end {
+                return None;
+            }
+            let (index, from) = (*offset / CHUNK, *offset % CHUNK);
+            let length = chunk_len(file.named.size, index)?;
+            let wanted = BATCH_BYTES.min(usize::try_from(length - from).ok()?);
+            let ready = match cached {
+                Some(cached) => Some(cached.split_to(wanted.min(cached.len()))),
+                None if buffer.len() >= wanted => Some(buffer.split_to(wanted).freeze()),
+                None => None,
+            };
+            if let Some(bytes) = ready {
+                let part = Part::Chunk(u32::try_from(index).ok()?);
+                let messages = self.encode(part, from, bytes).await?;
+                if let State::Chunks { offset, .. } = &mut self.state {
+                    *offset += wanted as u64;
+                }
+                // A slow peer may outlast many requests.
+                self.attempts_left = MAX_ATTEMPTS;
+                return Some(messages);
+            }
+            let Some(stream) = body else {
+                let range = *offset + buffer.len() as u64..*end;
+                let location = self.current_location()?;
+                let stream = self.shared.bucket.read_file(&location, range).await;
+                let stream = self.ok_or_log(stream).flatten();
+                if stream.is_none() && !self.consume_attempt() {
+                    return None;
+                }
+                if let State::Chunks { body, .. } = &mut self.state {
+                    *body = stream;
+                }
+                continue;
+            };
+            match stream.next().await {
+                Some(Ok(bytes)) => buffer.extend_from_slice(&bytes),
+                Some(Err(_)) | None => {
+                    *body = None;
+                    if !self.consume_attempt() {
+                        return None;
+                    }
+                }
+            }
+        }
+    }
+
+    fn consume_attempt(&mut self) -> bool {
+        self.attempts_left = self.attempts_left.saturating_sub(1);
+        self.attempts_left > 0
+    }
+
+    /// What the bucket answered; a failure is told to the operator and no one else.
+    fn ok_or_log<T>(&self, result: Result<T, BucketError>) -> Option<T> {
+        match result {
+            Ok(value) => Some(value),
+            Err(error) => {
+                tracing::warn!(%error, "a file could not be read from the bucket");
+                None
+            }
+        }
+    }
+
+    /// Encodes `bytes` of a part as frames. `None` if that panics.
+    async fn encode(&mut self, part: Part, offset: u64, bytes: Bytes) -> Option<Vec<FileFrame>> {
+        let (node, want) = (self.shared.node, self.want.clone());
+        let served = self
+            .shared
+            .metrics
+            .file_bytes
+            .with_label_values(&["served"]);
+        served.inc_by(bytes.len() as u64);
+        let cost = cost_of_bytes(bytes.len());
+        let encode = move || file_frames(&node, &want, part, offset, &bytes);
+        self.shared.pool.run(self.from, cost, encode).await
+    }
+
+    fn location(&self, file: &KeptFile) -> FilePlace {
+        FilePlace {
+            space: self.from.space,
+            writer: file.writer,
+            file: file.named.id,
+        }
+    }
+
+    fn current_location(&self) -> Option<FilePlace> {
+        match &self.state {
+            State::Chunks { file, .. } => Some(self.location(file)),
+            State::New | State::Done => None,
+        }
+    }
+}
+
+impl State {
+    /// What there is of the chunks that are asked for; of a small file, `bytes` are all of it.
+    fn of(file: KeptFile, chunks: &RangeInclusive<u32>, bytes: Option<Bytes>) -> State {
+        let size = file.named.size;
+        let count = chunk_count(size).unwrap_or(0);
+        let offset = u64::from(*chunks.start()).min(count) * CHUNK;
+        let end = (u64::from(*chunks.end()) + 1).min(count) * CHUNK;
+        let (offset, end) = (offset.min(size), end.min(size));
+        let cached = bytes.map(|bytes| bytes.slice(offset as usize..end as usize));
+        State::Chunks {
+            file,
+            offset,
+            end,
+            body: None,
+            cached,
+            buffer: BytesMut::new(),
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Taking a carry space that its account closed from whoever has it (08 §10.4).
+
+use hosting::reasons::End;
+use hosting::subscription::Subscription;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use store::{StoreError, SubscriptionChange, Written};
+
+use super::HostingContext;
+
+/// Takes the carry space that `account` closed from these subscriptions, which stay paid.
+///
+/// # Errors
+/// The store's. It is closed still, and to be read again.
+pub(super) async fn detach_closed(
+    hosting: &HostingContext,
+    carry_space: &ContentId,
+    account: &Did,
+    subscriptions: Vec<Subscription>,
+) -> Result<(), StoreError> {
+    let store = &hosting.store;
+    let delete_at = hosting.retention.deadline(End::Closed.keeps_for());
+    for subscription in subscriptions {
+        let mut current = Some(subscription);
+        while let Some(mut subscription) = current {
+            let carry = subscription.carry.as_ref();
+            if !carry.is_some_and(|it| it.space == *carry_space && it.account == *account) {
+                break;
+            }
+            let replaces = Some(subscription.revision);
+            subscription.detach();
+            let change = SubscriptionChange {
+                delete_at,
+                ..SubscriptionChange::new(&subscription, replaces)
+            };
+            let written = store.write_subscription(&change);
+            current = match hosting.write(written).await? {
+                Written::Now | Written::Before => None,
+                Written::Changed => hosting.read(store.subscription(&subscription.id)).await?,
+            };
+        }
+    }
+    Ok(())
+}

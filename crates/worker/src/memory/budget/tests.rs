@@ -1,0 +1,254 @@
+//! The budget against a model that keeps a list and looks through all of it each time.
+
+use proptest::prelude::*;
+
+use super::*;
+
+const LIMIT: usize = 2 << 20;
+
+/// The dumb model.
+#[derive(Default)]
+struct Model {
+    /// Each with what was asked of it.
+    open: Vec<(u8, Usage, usize)>,
+    waiters: Vec<u8>,
+    is_exhausted: bool,
+}
+
+impl Model {
+    fn usage(&self) -> usize {
+        self.open.iter().map(|(_, usage, _)| usage.bytes).sum()
+    }
+
+    fn report(&mut self, space: u8, usage: Usage) {
+        for open in self.open.iter_mut().filter(|open| open.0 == space) {
+            *open = (space, usage, 0);
+        }
+    }
+
+    fn release(&mut self, space: u8) {
+        self.open.retain(|open| open.0 != space);
+        self.waiters.retain(|waiting| *waiting != space);
+    }
+
+    /// Of those not asked yet, the one that was quiet longest, and what it has.
+    fn least_recent(&mut self, amount: impl Fn(&Usage) -> usize) -> Option<u8> {
+        let open = self.open.iter_mut();
+        let candidates =
+            open.filter(|(_, usage, reclaiming)| *reclaiming == 0 && amount(usage) > 0);
+        let (space, usage, reclaiming) =
+            candidates.min_by_key(|(space, usage, _)| (usage.last_active, *space))?;
+        *reclaiming = amount(usage);
+        Some(*space)
+    }
+
+    fn next(&mut self) -> Option<Action<u8>> {
+        let has_waiters = !self.waiters.is_empty();
+        if has_waiters && (self.open.is_empty() || self.usage() + INITIAL_BYTES <= LIMIT) {
+            let space = self.waiters.remove(0);
+            let usage = Usage {
+                bytes: INITIAL_BYTES,
+                ..Usage::default()
+            };
+            self.open.push((space, usage, 0));
+            return Some(Action::Open(space));
+        }
+        let remaining = |model: &Model| {
+            let reclaiming: usize = model.open.iter().map(|open| open.2).sum();
+            model.usage() - reclaiming
+        };
+        if remaining(self) + usize::from(has_waiters) * INITIAL_BYTES > LIMIT {
+            let idle = |usage: &Usage| if usage.is_idle { usage.bytes } else { 0 };
+            if let Some(space) = self.least_recent(idle) {
+                return Some(Action::Close(space));
+            }
+            let is_shrinkable =
+                |usage: &Usage| !usage.is_idle && usage.reclaimable >= MIN_RECLAIM_BYTES;
+            let reclaimable = |usage: &Usage| {
+                if is_shrinkable(usage) {
+                    usage.reclaimable
+                } else {
+                    0
+                }
+            };
+            if let Some(space) = self.least_recent(reclaimable) {
+                return Some(Action::Shrink(space));
+            }
+        }
+        let is_exhausted = match self.is_exhausted {
+            true => remaining(self) > LIMIT / 16 * 15,
+            false => remaining(self) > LIMIT,
+        };
+        let changed = is_exhausted != self.is_exhausted;
+        self.is_exhausted = is_exhausted;
+        changed.then_some(Action::Exhausted(is_exhausted))
+    }
+}
+
+#[derive(Clone, Debug)]
+enum Operation {
+    Request(u8),
+    Report(u8, Usage),
+    Release(u8),
+}
+
+fn operation() -> impl Strategy<Value = Operation> {
+    let usage = (1..600_000_usize, 0..=100_usize, any::<bool>(), 0..5_u64);
+    let usage = usage.prop_map(|(bytes, percent, is_idle, last_active)| Usage {
+        bytes,
+        reclaimable: bytes * percent / 100,
+        is_idle,
+        last_active,
+    });
+    let space = 0..20_u8;
+    prop_oneof![
+        space.clone().prop_map(Operation::Request),
+        (space.clone(), usage).prop_map(|(space, usage)| Operation::Report(space, usage)),
+        space.prop_map(Operation::Release),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn it_does_what_the_model_does(operations in prop::collection::vec(operation(), 0..200)) {
+        let (mut budget, mut model) = (Budget::new(LIMIT), Model::default());
+        for operation in operations {
+            match operation {
+                Operation::Request(space) => {
+                    let is_known = model.open.iter().any(|open| open.0 == space);
+                    if !is_known && !model.waiters.contains(&space) {
+                        budget.request(space);
+                        model.waiters.push(space);
+                    }
+                }
+                Operation::Report(space, usage) => {
+                    budget.report(space, usage);
+                    model.report(space, usage);
+                }
+                Operation::Release(space) => {
+                    budget.release(space);
+                    model.release(space);
+                }
+            }
+            loop {
+                let (action, expected) = (budget.next(), model.next());
+                prop_assert_eq!(action, expected);
+                if action.is_none() {
+                    break;
+                }
+            }
+            prop_assert_eq!(budget.usage(), model.usage());
+            prop_assert_eq!(budget.waiting(), model.waiters.len());
+        }
+    }
+
+    /// Where every space is left again, each is opened in its turn, and no more is ever
+    /// taken than the budget and what one space says it takes beyond what was expected.
+    #[test]
+    fn everybody_has_a_turn_within_the_budget(sizes in prop::collection::vec(1..INITIAL_BYTES, 1..100)) {
+        let mut budget = Budget::new(LIMIT);
+        for space in 0..sizes.len() {
+            budget.request(space);
+        }
+        let mut opened = Vec::new();
+        while let Some(action) = budget.next() {
+            match action {
+                Action::Open(space) => {
+                    opened.push(space);
+                    prop_assert!(budget.usage() <= LIMIT);
+                    let usage = Usage {
+                        bytes: sizes[space],
+                        is_idle: true,
+                        last_active: space as u64,
+                        ..Usage::default()
+                    };
+                    budget.report(space, usage);
+                }
+                Action::Close(space) => budget.release(space),
+                other => prop_assert!(false, "{:?}", other),
+            }
+        }
+        prop_assert_eq!(opened, (0..sizes.len()).collect::<Vec<_>>());
+    }
+}
+
+fn usage(bytes: usize, is_idle: bool, last_active: Millis) -> Usage {
+    Usage {
+        bytes,
+        reclaimable: bytes / 2,
+        is_idle,
+        last_active,
+    }
+}
+
+fn open(budget: &mut Budget<u8>, space: u8, usage: Usage) {
+    budget.request(space);
+    assert_eq!(budget.next(), Some(Action::Open(space)));
+    budget.report(space, usage);
+}
+
+#[test]
+fn the_one_left_longest_closes_first_and_those_in_use_only_give_back() {
+    let mut budget = Budget::new(LIMIT);
+    let each = (LIMIT - INITIAL_BYTES) / 4;
+    open(&mut budget, 1, usage(each, false, 1));
+    open(&mut budget, 2, usage(each, true, 4));
+    open(&mut budget, 3, usage(each, true, 3));
+    open(&mut budget, 4, usage(each + INITIAL_BYTES, false, 2));
+    assert_eq!(budget.next(), None, "all of it is taken, and nobody waits");
+    budget.request(5);
+    assert_eq!(budget.next(), Some(Action::Close(3)));
+    assert_eq!(budget.next(), None, "that will do");
+    // Somebody came to it meanwhile.
+    budget.report(3, usage(each, false, 5));
+    assert_eq!(budget.next(), Some(Action::Close(2)));
+    budget.report(2, usage(each, false, 6));
+    assert_eq!(budget.next(), Some(Action::Shrink(1)));
+    assert_eq!(budget.next(), Some(Action::Shrink(4)));
+    budget.report(
+        1,
+        Usage {
+            reclaimable: 0,
+            ..usage(each / 2, false, 1)
+        },
+    );
+    assert_eq!(budget.next(), None);
+    budget.report(
+        4,
+        Usage {
+            reclaimable: 0,
+            ..usage(each / 2, false, 1)
+        },
+    );
+    assert_eq!(budget.next(), Some(Action::Open(5)));
+}
+
+#[test]
+fn it_is_short_only_where_everybody_gave_what_they_could() {
+    let mut budget = Budget::new(LIMIT);
+    open(&mut budget, 1, usage(LIMIT + 1, false, 1));
+    assert_eq!(budget.next(), Some(Action::Shrink(1)));
+    assert_eq!(budget.next(), None);
+    let all_in_use = Usage {
+        reclaimable: 0,
+        ..usage(LIMIT + 1, false, 1)
+    };
+    budget.report(1, all_in_use);
+    assert_eq!(budget.next(), Some(Action::Exhausted(true)));
+    budget.report(
+        1,
+        Usage {
+            bytes: LIMIT,
+            ..all_in_use
+        },
+    );
+    assert_eq!(budget.next(), None, "hardly less");
+    budget.report(
+        1,
+        Usage {
+            bytes: LIMIT / 2,
+            ..all_in_use
+        },
+    );
+    assert_eq!(budget.next(), Some(Action::Exhausted(false)));
+}

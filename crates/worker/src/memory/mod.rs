@@ -1,0 +1,202 @@
+//! The memory of open spaces: their tasks say here what they take, and are told here to wait,
+//! to give back or to close. What is decided is [`Budget`]'s.
+
+mod budget;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use minca_record::content_id::ContentId;
+use prometheus::{IntCounterVec, IntGauge};
+use tokio::sync::watch;
+
+use crate::metrics::WorkerMetrics;
+pub(crate) use budget::Usage;
+use budget::{Action, Budget};
+
+/// What all open spaces of a worker take.
+#[derive(Debug)]
+pub(crate) struct SpaceMemory {
+    inner: Mutex<Inner>,
+    is_exhausted: watch::Sender<bool>,
+    bytes: IntGauge,
+    waiting: IntGauge,
+    pressure_events: IntCounterVec,
+}
+
+#[derive(Debug)]
+struct Inner {
+    budget: Budget<ContentId>,
+    directives: HashMap<ContentId, watch::Sender<Directive>>,
+}
+
+/// What is asked of one space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Directive {
+    Wait,
+    Run,
+    Close,
+    Shrink,
+}
+
+/// What a space in use is told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pressure {
+    /// Close, if nobody came meanwhile.
+    Close,
+    /// Give back what can be had again.
+    Shrink,
+    /// There is no memory left for more, or there is again.
+    Exhausted(bool),
+}
+
+impl SpaceMemory {
+    /// One of so many bytes.
+    pub(crate) fn new(limit: usize, metrics: &WorkerMetrics) -> SpaceMemory {
+        metrics.memory_budget.set(gauge_value(limit));
+        SpaceMemory {
+            inner: Mutex::new(Inner {
+                budget: Budget::new(limit),
+                directives: HashMap::new(),
+            }),
+            is_exhausted: watch::Sender::new(false),
+            bytes: metrics.memory.clone(),
+            waiting: metrics.waiting_for_memory.clone(),
+            pressure_events: metrics.memory_pressure.clone(),
+        }
+    }
+
+    /// A share for a space that is to be opened: once [`Share::is_there`]. There is one of
+    /// a space at a time.
+    pub(crate) fn share(self: &Arc<Self>, space: ContentId) -> MemoryShare {
+        let (sender, directive) = watch::channel(Directive::Wait);
+        let share = MemoryShare {
+            memory: Arc::clone(self),
+            space,
+            directive,
+            is_exhausted: self.is_exhausted.subscribe(),
+            reported: Usage::default(),
+            is_report_due: false,
+        };
+        let mut inner = self.lock();
+        inner.directives.insert(space, sender);
+        inner.budget.request(space);
+        self.dispatch(inner);
+        share
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Tells everybody what follows from a change.
+    fn dispatch(&self, mut inner: MutexGuard<'_, Inner>) {
+        while let Some(action) = inner.budget.next() {
+            let (space, directive) = match action {
+                Action::Open(space) => (space, Directive::Run),
+                Action::Close(space) => (space, Directive::Close),
+                Action::Shrink(space) => (space, Directive::Shrink),
+                Action::Exhausted(is_exhausted) => {
+                    self.is_exhausted.send_replace(is_exhausted);
+                    continue;
+                }
+            };
+            if let Some(sender) = inner.directives.get(&space) {
+                sender.send_replace(directive);
+            }
+        }
+        self.bytes.set(gauge_value(inner.budget.usage()));
+        self.waiting.set(gauge_value(inner.budget.waiting()));
+    }
+}
+
+fn gauge_value(count: usize) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
+}
+
+/// One space's share. All of it is free again when this is dropped.
+#[derive(Debug)]
+pub(crate) struct MemoryShare {
+    memory: Arc<SpaceMemory>,
+    space: ContentId,
+    directive: watch::Receiver<Directive>,
+    is_exhausted: watch::Receiver<bool>,
+    reported: Usage,
+    /// It was asked for something and hasn't said what came of it.
+    is_report_due: bool,
+}
+
+impl MemoryShare {
+    /// Waits until there is room to open the space.
+    pub(crate) async fn granted(&mut self) {
+        // The sender is kept for as long as this is.
+        let _ = self
+            .directive
+            .wait_for(|directive| *directive != Directive::Wait)
+            .await;
+    }
+
+    /// Waits until something is asked of the space.
+    pub(crate) async fn pressure(&mut self) -> Pressure {
+        loop {
+            tokio::select! {
+                _ = self.directive.changed() => {}
+                _ = self.is_exhausted.changed() => {
+                    return Pressure::Exhausted(*self.is_exhausted.borrow_and_update());
+                }
+            }
+            let directive = *self.directive.borrow_and_update();
+            self.is_report_due = true;
+            match directive {
+                Directive::Close => return Pressure::Close,
+                Directive::Shrink => return Pressure::Shrink,
+                Directive::Wait | Directive::Run => {}
+            }
+        }
+    }
+
+    /// Whether the space was asked for something and hasn't said what came of it.
+    pub(crate) fn is_report_due(&self) -> bool {
+        self.is_report_due
+    }
+
+    /// Says what the space takes, where that is news.
+    pub(crate) fn report(&mut self, usage: Usage) {
+        if !self.is_report_due && !is_significant_change(&self.reported, &usage) {
+            return;
+        }
+        self.is_report_due = false;
+        self.reported = usage;
+        let mut inner = self.memory.lock();
+        inner.budget.report(self.space, usage);
+        self.memory.dispatch(inner);
+    }
+
+    /// Counts what the space did because it was told to: `closed` or `given-back`.
+    pub(crate) fn count_pressure(&self, outcome: &str) {
+        self.memory
+            .pressure_events
+            .with_label_values(&[outcome])
+            .inc();
+    }
+}
+
+impl Drop for MemoryShare {
+    fn drop(&mut self) {
+        let mut inner = self.memory.lock();
+        inner.directives.remove(&self.space);
+        inner.budget.release(self.space);
+        self.memory.dispatch(inner);
+    }
+}
+
+/// Whether it differs by so much that it is worth everybody's lock.
+fn is_significant_change(reported: &Usage, usage: &Usage) -> bool {
+    const MIN_BYTES: usize = 1 << 10;
+    const MIN_MILLIS: u64 = 1_000;
+    let differs = |one: usize, other: usize| one.abs_diff(other) > MIN_BYTES + one / 16;
+    reported.is_idle != usage.is_idle
+        || differs(reported.bytes, usage.bytes)
+        || differs(reported.reclaimable, usage.reclaimable)
+        || reported.last_active + MIN_MILLIS < usage.last_active
+}

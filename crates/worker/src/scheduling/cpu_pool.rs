@@ -1,0 +1,125 @@
+//! The thread pool for CPU-bound work, scheduled by a [`FairQueue`].
+//!
+//! Tasks are not preempted, so callers keep them short. Callers also bound the queue: each peer
+//! has only a few messages in flight.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex};
+use tokio::sync::oneshot;
+
+use super::fair_queue::{FairQueue, Submitter};
+
+type Task = Box<dyn FnOnce() + Send>;
+
+/// A fixed set of threads. After the pool is dropped they finish the queue and exit.
+pub(crate) struct CpuPool(Arc<Queue>);
+
+#[derive(Default)]
+struct Queue {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    tasks: FairQueue<Task>,
+    is_closed: bool,
+}
+
+impl CpuPool {
+    /// Starts `threads` threads, at least one.
+    pub(crate) fn start(threads: usize) -> std::io::Result<CpuPool> {
+        let pool = CpuPool(Arc::default());
+        for number in 0..threads.max(1) {
+            let queue = Arc::clone(&pool.0);
+            let thread = std::thread::Builder::new().name(format!("cpu-{number}"));
+            thread.spawn(move || {
+                while let Some(task) = queue.pop() {
+                    // The panic hook reports it, and the caller sees a dropped channel.
+                    let _ = catch_unwind(AssertUnwindSafe(task));
+                }
+            })?;
+        }
+        Ok(pool)
+    }
+
+    /// Queues `work`, estimated to take `micros`, without waiting to be polled. The result is
+    /// `None` if it panics. Dropping the future cancels work that has not started.
+    pub(crate) fn run<T, F>(
+        &self,
+        from: Submitter,
+        micros: u64,
+        work: F,
+    ) -> impl Future<Output = Option<T>> + use<T, F>
+    where
+        T: Send + 'static,
+        F: FnOnce() -> T + Send + 'static,
+    {
+        let (sender, result) = oneshot::channel();
+        let task = Box::new(move || {
+            if !sender.is_closed() {
+                let _ = sender.send(work());
+            }
+        });
+        self.0.state.lock().tasks.push(from, task, micros);
+        self.0.changed.notify_one();
+        async { result.await.ok() }
+    }
+}
+
+/// A rough cost, in microseconds, of parsing or encoding `bytes`.
+pub(crate) fn cost_of_bytes(bytes: usize) -> u64 {
+    bytes as u64 / 100
+}
+
+impl Drop for CpuPool {
+    fn drop(&mut self) {
+        self.0.state.lock().is_closed = true;
+        self.0.changed.notify_all();
+    }
+}
+
+impl Queue {
+    fn pop(&self) -> Option<Task> {
+        let mut state = self.state.lock();
+        loop {
+            match state.tasks.pop() {
+                None if !state.is_closed => self.changed.wait(&mut state),
+                task => return task,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use engine::{Lane, Party};
+    use minca_record::content_id::ContentId;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    #[tokio::test]
+    async fn a_flood_does_not_starve_other_lanes_spaces_or_accounts() {
+        let pool = CpuPool::start(1).unwrap();
+        let flooder = Submitter::host(ContentId::of(b"a"));
+        let (release, gate) = std::sync::mpsc::sync_channel::<()>(0);
+        let _blocker = pool.run(flooder, 1, move || gate.recv());
+        let finished = Arc::new(AtomicUsize::new(0));
+        let submit = |from| {
+            let finished = Arc::clone(&finished);
+            pool.run(from, 600, move || finished.fetch_add(1, Ordering::SeqCst))
+        };
+        let _flood: Vec<_> = (0..1_000).map(|_| submit(flooder)).collect();
+        let mut others = [flooder; 3];
+        others[0].lane = Lane::Live;
+        others[1].space = ContentId::of(b"b");
+        others[2].party = Party::Address(7);
+        let others = others.map(submit);
+        drop(release);
+        for position in others {
+            assert!(position.await.unwrap() < 10);
+        }
+    }
+}

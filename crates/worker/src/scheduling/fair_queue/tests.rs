@@ -1,0 +1,258 @@
+//! The queue against a dumb model, and what it promises whoever waits in it.
+
+use super::*;
+use minca_record::hash::sha256;
+use proptest::prelude::*;
+
+const LANES: [Lane; 3] = [Lane::Change, Lane::Live, Lane::Bulk];
+
+/// A peer that shares its turns with nobody.
+fn from(lane: Lane, space: u8, peer: u64) -> Submitter {
+    from_address(lane, space, peer, peer)
+}
+
+fn from_address(lane: Lane, space: u8, address: u64, peer: u64) -> Submitter {
+    Submitter {
+        lane,
+        space: ContentId::from_digest(sha256(&[space])),
+        party: Party::Address(address),
+        peer: PeerId(peer),
+    }
+}
+
+/// Numbers from 0, by whom and at what cost; and who was served, in between.
+#[derive(Clone, Debug)]
+enum Step {
+    Push(Submitter, u64),
+    Pop,
+}
+
+fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let push = (0..LANES.len(), 0u8..3, 0u64..6, 0u64..20).prop_map(|(lane, space, peer, cost)| {
+        Step::Push(from_address(LANES[lane], space, peer / 2, peer), cost)
+    });
+    prop::collection::vec(prop_oneof![push, Just(Step::Pop)], 0..200)
+}
+
+/// A place in the tree of lanes, spaces, parties and peers.
+type Node = (Lane, Option<ContentId>, Option<Party>, Option<PeerId>);
+
+/// The place that holds another.
+fn parent_of(node: &Node) -> Option<Node> {
+    match *node {
+        (_, None, ..) => None,
+        (lane, _, None, _) => Some((lane, None, None, None)),
+        (lane, space, _, None) => Some((lane, space, None, None)),
+        (lane, space, party, _) => Some((lane, space, party, None)),
+    }
+}
+
+/// The places a submitter waits in, each after the one that holds it.
+fn path(from: &Submitter) -> [Node; 4] {
+    let (space, party) = (Some(from.space), Some(from.party));
+    [
+        (from.lane, None, None, None),
+        (from.lane, space, None, None),
+        (from.lane, space, party, None),
+        (from.lane, space, party, Some(from.peer)),
+    ]
+}
+
+/// Looks through everything that waits, each time, and forgets nobody who was given more
+/// than others.
+#[derive(Default)]
+struct Model {
+    waiting: Vec<(Submitter, usize, u64)>,
+    /// What each place was given, and since when it stands in line.
+    service: HashMap<Node, (u64, usize)>,
+    /// What was given to whoever had the last turn, by the place that holds it.
+    virtual_time: HashMap<Option<Node>, u64>,
+    sequence: usize,
+}
+
+impl Model {
+    fn waits_in(&self, node: Option<Node>) -> bool {
+        let is_in = |from: &Submitter| node.is_none_or(|node| path(from).contains(&node));
+        self.waiting.iter().any(|(from, ..)| is_in(from))
+    }
+
+    fn push(&mut self, from: Submitter, number: usize, cost: u64) {
+        let mut parent = None;
+        for node in path(&from) {
+            if !self.waits_in(Some(node)) {
+                let virtual_time = self.virtual_time.get(&parent).copied().unwrap_or_default();
+                let before = self.service.get(&node).map_or(0, |(service, _)| *service);
+                self.service
+                    .insert(node, (before.max(virtual_time), self.sequence));
+            }
+            parent = Some(node);
+        }
+        self.sequence += 1;
+        self.waiting.push((from, number, cost));
+    }
+
+    fn pop(&mut self) -> Option<usize> {
+        let priority = |from: &Submitter| path(from).map(|node| self.service[&node]);
+        // `min_by_key` takes the first of equals: what the submitter put first.
+        let at = (0..self.waiting.len()).min_by_key(|at| priority(&self.waiting[*at].0))?;
+        let (from, number, cost) = self.waiting.remove(at);
+        let mut parent = None;
+        for node in path(&from) {
+            let (service, _) = self.service[&node];
+            self.virtual_time.insert(parent, service);
+            self.service
+                .insert(node, (service + cost.max(1), self.sequence));
+            if !self.waits_in(parent) {
+                self.service.retain(|node, _| parent_of(node) != parent);
+            }
+            parent = Some(node);
+        }
+        self.sequence += 1;
+        Some(number)
+    }
+}
+
+proptest! {
+    #[test]
+    fn turns_go_as_in_a_model_that_looks_through_all_that_waits(steps in steps()) {
+        let mut queue = FairQueue::default();
+        let mut model = Model::default();
+        for (number, step) in steps.into_iter().enumerate() {
+            match step {
+                Step::Push(from, cost) => {
+                    queue.push(from, number, cost);
+                    model.push(from, number, cost);
+                }
+                Step::Pop => prop_assert_eq!(queue.pop(), model.pop()),
+            }
+        }
+        while let Some(number) = model.pop() {
+            prop_assert_eq!(queue.pop(), Some(number));
+        }
+        prop_assert_eq!(queue.pop(), None);
+        prop_assert!(queue.peers.is_empty() && queue.waiting.is_empty());
+    }
+
+    #[test]
+    fn everything_comes_out_once_and_in_its_submitters_order(steps in steps()) {
+        let mut queue = FairQueue::default();
+        let mut push: HashMap<Submitter, Vec<usize>> = HashMap::new();
+        let mut popped: HashMap<Submitter, Vec<usize>> = HashMap::new();
+        let mut record = |next: Option<(Submitter, usize)>| {
+            next.map(|(from, number)| popped.entry(from).or_default().push(number))
+        };
+        for (number, step) in steps.into_iter().enumerate() {
+            match step {
+                Step::Push(from, cost) => {
+                    queue.push(from, (from, number), cost);
+                    push.entry(from).or_default().push(number);
+                }
+                Step::Pop => {
+                    record(queue.pop());
+                }
+            }
+        }
+        while record(queue.pop()).is_some() {}
+        prop_assert_eq!(push, popped);
+    }
+
+    #[test]
+    fn whoever_comes_is_served_before_anybody_is_served_twice(
+        steps in steps(),
+        lane in 0..LANES.len(),
+        in_a_new_space in any::<bool>(),
+        cost in 0u64..1_000,
+    ) {
+        let mut queue = FairQueue::default();
+        for step in steps {
+            match step {
+                Step::Push(from, cost) => queue.push(from, from, cost),
+                Step::Pop => {
+                    queue.pop();
+                }
+            }
+        }
+        let newcomer = from(LANES[lane], if in_a_new_space { 9 } else { 0 }, 9);
+        queue.push(newcomer, newcomer, cost);
+        let mut spaces = Vec::new();
+        let mut parties = Vec::new();
+        while let Some(served) = queue.pop().filter(|served| *served != newcomer) {
+            if served.lane == newcomer.lane {
+                spaces.push(served.space);
+            }
+            if (served.lane, served.space) == (newcomer.lane, newcomer.space) {
+                parties.push(served.party);
+            }
+        }
+        let turns = if in_a_new_space { spaces.len() } else { parties.len() };
+        spaces.sort_unstable();
+        spaces.dedup();
+        parties.sort_unstable();
+        parties.dedup();
+        let others = if in_a_new_space { spaces.len() } else { parties.len() };
+        prop_assert_eq!(turns, others);
+    }
+
+    #[test]
+    fn peers_who_always_want_more_are_given_the_same_within_one_turn(
+        costs in prop::collection::vec((0u64..4, 1u64..50), 1..200),
+    ) {
+        let mut queue = FairQueue::default();
+        for peer in 0..4 {
+            for (_, cost) in costs.iter().filter(|(of, _)| *of == peer) {
+                queue.push(from(Lane::Bulk, 0, peer), (peer, *cost), *cost);
+            }
+        }
+        let mut left = [0; 4];
+        costs.iter().for_each(|(peer, _)| left[*peer as usize] += 1);
+        let mut service = [0; 4];
+        while left.iter().all(|left| *left > 0) {
+            let (peer, cost) = queue.pop().unwrap();
+            left[peer as usize] -= 1;
+            service[peer as usize] += cost;
+            let (min, max) = (service.iter().min().unwrap(), service.iter().max().unwrap());
+            prop_assert!(max - min < 50, "{service:?}");
+        }
+    }
+}
+
+#[test]
+fn changes_have_every_other_turn_beside_a_flood() {
+    let mut queue = FairQueue::default();
+    for lane in [Lane::Change, Lane::Live] {
+        (0..100).for_each(|_| queue.push(from(lane, 0, 0), lane, 5));
+    }
+    let served = (0..100).map(|_| queue.pop().unwrap());
+    assert_eq!(served.filter(|lane| *lane == Lane::Change).count(), 50);
+}
+
+#[test]
+fn a_peer_that_sends_one_costly_thing_at_a_time_gains_nothing_by_it() {
+    let mut queue = FairQueue::default();
+    (0..1_000).for_each(|_| queue.push(from(Lane::Live, 0, 1), 1, 1));
+    let mut costly = 0;
+    for _ in 0..500 {
+        if !queue.waiting.contains_key(&from(Lane::Live, 0, 2)) {
+            queue.push(from(Lane::Live, 0, 2), 2, 100);
+        }
+        costly += usize::from(queue.pop() == Some(2));
+    }
+    assert_eq!(costly, 5);
+}
+
+#[test]
+fn many_sockets_of_one_address_have_one_turn_and_share_it() {
+    let mut queue = FairQueue::default();
+    for peer in 0..100 {
+        (0..10).for_each(|_| queue.push(from_address(Lane::Live, 0, 1, peer), peer, 1));
+    }
+    (0..10).for_each(|_| queue.push(from_address(Lane::Live, 0, 2, 200), 200, 1));
+    let served: Vec<u64> = (0..120).map(|_| queue.pop().unwrap()).collect();
+    let alone = served[..20].iter().filter(|peer| **peer == 200).count();
+    assert_eq!(alone, 10, "every other turn");
+    let mut shared: Vec<u64> = served.into_iter().filter(|peer| *peer != 200).collect();
+    shared.truncate(100);
+    shared.sort_unstable();
+    shared.dedup();
+    assert_eq!(shared.len(), 100, "each before anybody has a second");
+}

@@ -1,0 +1,126 @@
+//! A semaphore that grants permits in [`FairQueue`] order.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::fair_queue::{FairQueue, Submitter};
+
+#[derive(Clone, Debug)]
+pub(crate) struct FairSemaphore(Arc<Mutex<State>>);
+
+#[derive(Debug)]
+struct State {
+    /// Zero while there are waiters.
+    free: usize,
+    waiters: FairQueue<oneshot::Sender<Permit>>,
+}
+
+/// Released on drop.
+#[derive(Debug)]
+pub(crate) struct Permit(Option<FairSemaphore>);
+
+impl FairSemaphore {
+    /// A semaphore with at least one permit.
+    pub(crate) fn new(permits: usize) -> FairSemaphore {
+        FairSemaphore(Arc::new(Mutex::new(State {
+            free: permits.max(1),
+            waiters: FairQueue::default(),
+        })))
+    }
+
+    /// Waits for a permit. `cost` may be in any unit that all callers share.
+    pub(crate) async fn acquire(&self, from: Submitter, cost: usize) -> Permit {
+        let (sender, permit) = oneshot::channel();
+        {
+            let mut state = self.0.lock();
+            if state.free > 0 {
+                state.free -= 1;
+                return Permit(Some(self.clone()));
+            }
+            state.waiters.push(from, sender, cost as u64);
+        }
+        // A sender is never dropped unused.
+        permit.await.unwrap_or(Permit(None))
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let Some(semaphore) = self.0.take() else {
+            return;
+        };
+        loop {
+            let mut state = semaphore.0.lock();
+            let Some(waiter) = state.waiters.pop() else {
+                state.free += 1;
+                return;
+            };
+            drop(state);
+            match waiter.send(Permit(Some(semaphore.clone()))) {
+                Ok(()) => return,
+                // The waiter was cancelled.
+                Err(mut unused) => unused.0 = None,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use engine::{Lane, Party, PeerId};
+    use futures::FutureExt;
+    use futures::future::join_all;
+    use minca_record::content_id::ContentId;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    fn from(space: u8, peer: u64) -> Submitter {
+        Submitter {
+            lane: Lane::Bulk,
+            space: ContentId::of(&[space]),
+            party: Party::Address(peer),
+            peer: PeerId(peer),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_light_user_overtakes_a_thousand_heavy_ones() {
+        let semaphore = FairSemaphore::new(1);
+        let served = AtomicUsize::new(0);
+        let first = semaphore.acquire(from(1, 0), 1).await;
+        let read = async |from, versions| {
+            let permit = semaphore.acquire(from, versions).await;
+            tokio::task::yield_now().await;
+            drop(permit);
+            served.fetch_add(1, Ordering::Relaxed)
+        };
+        let crowd = join_all((0..1_000).map(|peer| read(from(1, peer), 200)));
+        let before = async {
+            tokio::task::yield_now().await;
+            let reading = read(from(2, 0), 1);
+            drop(first);
+            reading.await
+        };
+        let (_, before) = tokio::join!(crowd, before);
+        assert!(before <= 2, "{before} came before it");
+        assert_eq!(semaphore.0.lock().free, 1);
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_waiter_does_not_leak_a_permit() {
+        let semaphore = FairSemaphore::new(1);
+        let first = semaphore.acquire(from(1, 0), 1).await;
+        let mut gone = Box::pin(semaphore.acquire(from(1, 1), 1));
+        let mut given = Box::pin(semaphore.acquire(from(1, 2), 1));
+        assert!((&mut gone).now_or_never().is_none());
+        assert!((&mut given).now_or_never().is_none());
+        drop(gone);
+        drop(first);
+        // Cancelled after the permit was sent to it.
+        drop(given);
+        assert_eq!(semaphore.0.lock().free, 1);
+        semaphore.acquire(from(1, 3), 1).await;
+    }
+}

@@ -1,0 +1,203 @@
+//! What a space's engine asks for of files: room in memory, the store, the bucket.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use engine::rows::StoredVersion;
+use engine::{FileEffect, FileEvent, JobId, Lane};
+use futures::future::BoxFuture;
+use minca_record::content_id::ContentId;
+use store::{Lease, StoreError};
+use tokio::sync::Mutex;
+
+use crate::database::failure_of;
+use crate::files::{FileReader, FirstPartSlot, Reservation, Uploader, Uploads};
+use crate::scheduling::Submitter;
+use crate::shared::Shared;
+
+/// What a space has under way with files.
+#[derive(Default)]
+pub(super) struct FileEffects {
+    /// Room that was found for parts, until they are kept.
+    reservations: Arc<std::sync::Mutex<HashMap<JobId, Reservation>>>,
+    first_part: FirstPartSlot,
+    uploads: Uploads,
+    readers: HashMap<JobId, Arc<Mutex<FileReader>>>,
+}
+
+impl FileEffects {
+    /// Carries out what the engine asks for; gives what comes of it, if anything does.
+    pub(super) fn execute(
+        &mut self,
+        shared: &Arc<Shared>,
+        (space, lease): (ContentId, Lease),
+        effect: FileEffect,
+    ) -> Option<BoxFuture<'static, FileEvent>> {
+        let shared = Arc::clone(shared);
+        let event: BoxFuture<'static, FileEvent> = match effect {
+            FileEffect::Wanted { job, after, most } => Box::pin(async move {
+                let files = shared
+                    .store
+                    .files_to_fetch(&space, after.as_ref(), most)
+                    .await;
+                let quota = match (&files, &shared.hosting) {
+                    // Of the pages after the first each has some in line.
+                    (Ok(files), Some(hosting)) if after.is_some() || !files.files.is_empty() => {
+                        hosting.remaining_quota(&space).await
+                    }
+                    _ => Ok(None),
+                };
+                let (files, quota) = match quota {
+                    Ok(quota) => (files, quota),
+                    Err(error) => (Err(error), None),
+                };
+                let files = files.map_err(|error| failure_of(&error));
+                FileEvent::Wanted {
+                    job,
+                    files,
+                    room: quota,
+                }
+            }),
+            FileEffect::Withheld {
+                job,
+                after,
+                most,
+                max_bytes,
+            } => Box::pin(async move {
+                let versions = withheld(&shared, &space, after, most, max_bytes).await;
+                let versions = versions.map_err(|error| failure_of(&error));
+                FileEvent::Withheld { job, versions }
+            }),
+            FileEffect::ReadList { job, file } => Box::pin(async move {
+                let upload = shared.store.file_upload(&space, &file).await;
+                let list = match upload {
+                    Ok(Some(upload)) => {
+                        let location = bucket::FilePlace {
+                            space,
+                            writer: upload.writer,
+                            file: file.id,
+                        };
+                        shared
+                            .bucket
+                            .chunk_list(&location, file.size)
+                            .await
+                            .ok()
+                            .flatten()
+                    }
+                    _ => None,
+                };
+                FileEvent::List { job, list }
+            }),
+            FileEffect::FindRoom { job, bytes } => {
+                let (reservations, first) =
+                    (Arc::clone(&self.reservations), self.first_part.clone());
+                Box::pin(async move {
+                    if let Some(reservation) = shared.upload_budget.reserve(bytes, first).await
+                        && let Ok(mut reservations) = reservations.lock()
+                    {
+                        reservations.insert(job, reservation);
+                    }
+                    FileEvent::Room { job }
+                })
+            }
+            FileEffect::WatchRoom => Box::pin(async move {
+                shared.upload_budget.contended().await;
+                FileEvent::RoomWanted
+            }),
+            FileEffect::LeaveRoom { job } => {
+                drop(self.take_reservation(job));
+                return None;
+            }
+            FileEffect::KeepPart {
+                job,
+                file,
+                list,
+                part,
+                pieces,
+            } => {
+                let reservation = self.take_reservation(job);
+                let upload = self.uploads.of(file);
+                let uploader = Uploader {
+                    shared,
+                    lease,
+                    space,
+                    file,
+                    list,
+                    upload,
+                };
+                Box::pin(async move {
+                    let outcome = uploader.upload_part(part, pieces).await;
+                    drop(reservation);
+                    FileEvent::PartKept { job, outcome }
+                })
+            }
+            FileEffect::Complete { file, list } => {
+                let upload = self.uploads.of(file);
+                let uploader = Uploader {
+                    shared,
+                    lease,
+                    space,
+                    file,
+                    list,
+                    upload,
+                };
+                Box::pin(async move {
+                    let outcome = uploader.complete().await;
+                    FileEvent::Completed { file, outcome }
+                })
+            }
+            FileEffect::Open {
+                party,
+                peer,
+                job,
+                want,
+            } => {
+                let from = Submitter {
+                    lane: Lane::Bulk,
+                    space,
+                    party,
+                    peer,
+                };
+                let reader = Arc::new(Mutex::new(FileReader::new(shared, from, want)));
+                self.readers.insert(job, Arc::clone(&reader));
+                Box::pin(async move {
+                    let read = reader.lock().await.next().await;
+                    FileEvent::Read { peer, job, read }
+                })
+            }
+            FileEffect::Read { peer, job } => {
+                let reader = Arc::clone(self.readers.get(&job)?);
+                Box::pin(async move {
+                    let read = reader.lock().await.next().await;
+                    FileEvent::Read { peer, job, read }
+                })
+            }
+            FileEffect::Close { job } => {
+                self.readers.remove(&job);
+                return None;
+            }
+        };
+        Some(event)
+    }
+
+    fn take_reservation(&mut self, job: JobId) -> Option<Reservation> {
+        self.reservations.lock().ok()?.remove(&job)
+    }
+}
+
+/// The next versions whose files are withheld.
+async fn withheld(
+    shared: &Shared,
+    space: &ContentId,
+    after: Option<ContentId>,
+    most: usize,
+    max_bytes: usize,
+) -> Result<Vec<StoredVersion>, StoreError> {
+    let ids = shared.store.withheld(space, after.as_ref(), most).await?;
+    if ids.is_empty() {
+        return Ok(Vec::new());
+    }
+    let from = Submitter::host(*space);
+    let _permit = shared.bulk_reads.acquire(from, ids.len()).await;
+    shared.store.versions(space, &ids, max_bytes).await
+}

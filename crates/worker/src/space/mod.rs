@@ -1,0 +1,588 @@
+//! The task of one open space: it drives an engine.
+//!
+//! It hears its peers over a bounded channel, hands the engine one event after
+//! the other, and carries out what comes of it: checks in the pool, reads and
+//! commits in the store, messages over the link. Whatever is under way is a
+//! future polled here, so that nothing outlives the task and nothing is queued
+//! without a bound.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use engine::rows::{StoredVersion, Terms};
+use engine::{Count, Engine, Event, Memory, Millis, PeerId, PeerMessage};
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
+use link::LinkSender;
+use link::{ConnectionId, ToFront, consume_budget_for};
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_sync::close::Close;
+use store::{HeldAs, Lease};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Duration, Instant};
+
+use crate::connection::{AuthenticatedPeer, Barrier};
+use crate::memory::{MemoryShare, Pressure, Usage};
+use crate::metrics::WorkerMetrics;
+use crate::shards::ShardGuard;
+use crate::shared::Shared;
+
+mod bucket_reader;
+mod effects;
+mod file_effects;
+mod loader;
+mod pull;
+mod restore;
+mod sockets;
+mod stall;
+
+use bucket_reader::{BucketEvent, BucketReader};
+use file_effects::FileEffects;
+use loader::Opened;
+pub(crate) use loader::{open_and_run, read_constitution};
+use sockets::{Admission, Sockets};
+use stall::StallGauge;
+
+/// What may wait for a space's task. Beyond it a connection's task waits, and
+/// with it that connection's socket.
+const QUEUE_CAPACITY: usize = 64;
+
+/// What a space's task takes in memory, and the worker's part of a connection.
+const TASK_BYTES: usize = 16 << 10;
+const CONNECTION_BYTES: usize = 4 << 10;
+
+/// What an event counts towards the task's turn at least: as bytes that came.
+const MIN_EVENT_WEIGHT: usize = 4 << 10;
+
+/// Milliseconds after which a space in use says anew what it takes.
+const REPORT_INTERVAL: Millis = 100;
+
+/// How long a space may take to finish its work in flight before it closes.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a space's task is told.
+#[derive(Debug)]
+pub(crate) enum Input {
+    /// A peer proved itself on this read key (`None` in a public space).
+    Join(AuthenticatedPeer),
+    /// It said this; `bytes` is its length.
+    Message {
+        connection: ConnectionId,
+        message: PeerMessage,
+        bytes: usize,
+    },
+    /// To be dropped once its earlier messages are handled.
+    Barrier(ConnectionId, Barrier),
+    /// Its socket took so many bytes.
+    Credit {
+        connection: ConnectionId,
+        bytes: usize,
+    },
+    /// Its socket is gone.
+    Leave { connection: ConnectionId },
+    /// Nobody comes, but the space is to be read back from the bucket if it is lost; told
+    /// when that is done.
+    Restore { done: oneshot::Sender<()> },
+    /// The space's row changed: these are let go.
+    Disconnect {
+        cause: DisconnectCause,
+        done: oneshot::Sender<()>,
+    },
+}
+
+/// Whom a change of a space's row lets go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DisconnectCause {
+    /// There is more of it in the bucket, to be read first.
+    RestoreNeeded,
+    /// This is the read key now; who was let in on another goes.
+    ReadKey(Option<Did>),
+    /// It is held so now, or no more.
+    HostingState(Option<HeldAs>),
+}
+
+/// What handling an event counts towards the task's turn, in bytes.
+fn weight_of(event: &Event) -> usize {
+    match event {
+        Event::Message { bytes, .. } => MIN_EVENT_WEIGHT.max(*bytes),
+        Event::Versions {
+            versions: Ok(versions),
+            ..
+        } => {
+            MIN_EVENT_WEIGHT
+                + versions
+                    .iter()
+                    .map(StoredVersion::stored_bytes)
+                    .sum::<usize>()
+        }
+        _ => MIN_EVENT_WEIGHT,
+    }
+}
+
+/// Opens a space's task's channel.
+pub(crate) fn channel() -> (mpsc::Sender<Input>, mpsc::Receiver<Input>) {
+    mpsc::channel(QUEUE_CAPACITY)
+}
+
+/// One open space.
+pub(crate) struct SpaceTask {
+    shared: Arc<Shared>,
+    space: ContentId,
+    /// The read key peers of a private space must have been let in on.
+    read_key: Option<Did>,
+    /// What is taken in of it, as the store said.
+    terms: Terms,
+    /// What it is written under.
+    lease: Lease,
+    guard: ShardGuard,
+    engine: Engine,
+    inputs: mpsc::Receiver<Input>,
+    to_front: LinkSender<ToFront>,
+    in_flight: FuturesUnordered<BoxFuture<'static, Event>>,
+    /// Whether the commit in flight changes passes.
+    is_committing_passes: bool,
+    sockets: Sockets,
+    idle_since: Option<Instant>,
+    bucket_reader: BucketReader,
+    /// Told when the space is back from the bucket; dropped where that failed.
+    restore_waiters: Vec<oneshot::Sender<()>>,
+    barriers: Vec<(PeerId, Barrier)>,
+    file_effects: FileEffects,
+    stall: StallGauge,
+    /// When a peer last came or said something.
+    last_active: Millis,
+    memory: MemoryShare,
+    /// When it last said what it takes, and whether something happened since.
+    reported_at: Millis,
+    is_report_stale: bool,
+}
+
+impl SpaceTask {
+    /// Boxed: what runs it would take its size several times otherwise, once for each place that it
+    /// is moved through.
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        space: ContentId,
+        guard: ShardGuard,
+        opened: Opened,
+        memory: MemoryShare,
+        inputs: mpsc::Receiver<Input>,
+        to_front: LinkSender<ToFront>,
+    ) -> Box<SpaceTask> {
+        let Opened {
+            sums,
+            waiting,
+            judge,
+            read_key,
+            needs_restore,
+            wants_files,
+            terms,
+        } = opened;
+        let config = Arc::clone(&shared.config.engine);
+        let sockets = Sockets::new(
+            shared.config.peers_per_space,
+            shared.config.replacements_per_minute,
+        );
+        let bucket_reader = BucketReader::new(needs_restore, shared.config.pull_interval);
+        shared
+            .open_spaces
+            .set_state(space, HeldAs { read_key, terms });
+        let mut engine = Engine::new(shared.node, sums, judge, read_key, terms, config);
+        engine.restore_waiting(waiting);
+        if wants_files {
+            engine.fetch_wanted_files();
+        }
+        if needs_restore {
+            engine.begin_reading_back();
+        }
+        Box::new(SpaceTask {
+            lease: guard.lease(),
+            guard,
+            last_active: shared.now(),
+            stall: StallGauge::new(&shared.metrics),
+            memory,
+            reported_at: 0,
+            is_report_stale: false,
+            shared,
+            space,
+            read_key,
+            terms,
+            engine,
+            inputs,
+            to_front,
+            in_flight: FuturesUnordered::new(),
+            is_committing_passes: false,
+            sockets,
+            idle_since: (!needs_restore).then(Instant::now),
+            bucket_reader,
+            restore_waiters: Vec::new(),
+            barriers: Vec::new(),
+            file_effects: FileEffects::default(),
+        })
+    }
+
+    /// Runs until nobody needs the space, or it is stopped. The receiver comes
+    /// back so that a peer that came in the last moment is not lost.
+    pub(crate) async fn run(
+        mut self: Box<Self>,
+        mut joining: VecDeque<Input>,
+    ) -> mpsc::Receiver<Input> {
+        if self.bucket_reader.needs_restore() && !self.restore_access(&mut joining).await {
+            return self.inputs;
+        }
+        let has_peers = |input: &Input| !matches!(input, Input::Restore { .. });
+        let is_restored = !self.bucket_reader.needs_restore();
+        let has_peers = joining.iter().any(has_peers) || !self.inputs.is_empty();
+        if is_restored && !has_peers {
+            for request in joining {
+                self.event_of(request).await;
+            }
+            return self.inputs;
+        }
+        let mut just_ticked = false;
+        loop {
+            self.barriers
+                .retain(|(peer, _)| self.engine.has_pending_messages(*peer));
+            let wake = self.wake_at();
+            // However much comes, what is due is not put off; and what is still due
+            // after that does not keep out what comes.
+            let is_due = wake.is_some_and(|at| at <= Instant::now());
+            let event = if let Some(first) = joining.pop_front() {
+                self.event_of(first).await
+            } else if is_due && !just_ticked {
+                just_ticked = true;
+                Some(Event::Tick)
+            } else {
+                just_ticked = false;
+                tokio::select! {
+                    biased;
+                    () = self.guard.closing() => {
+                        self.finish_work(|task| task.engine.is_ingesting()).await;
+                        // Peers redial and reach the next owner.
+                        self.disconnect_all(Close::ShuttingDown.code()).await;
+                        return self.inputs;
+                    }
+                    pressure = self.memory.pressure() => match pressure {
+                        Pressure::Close if self.is_idle() && self.inputs.is_empty() => {
+                            self.memory.count_pressure("closed");
+                            return self.inputs;
+                        }
+                        Pressure::Close => {
+                            self.report_memory();
+                            None
+                        }
+                        Pressure::Shrink => {
+                            self.memory.count_pressure("given-back");
+                            Some(Event::GiveBack)
+                        }
+                        Pressure::Exhausted(is_exhausted) => Some(Event::Short(is_exhausted)),
+                    },
+                    Some(event) = self.in_flight.next(), if !self.in_flight.is_empty() => Some(event),
+                    event = self.bucket_reader.next(&self.shared, self.space, self.lease) => match event {
+                        BucketEvent::Versions(versions) => Some(Event::ReadBack { versions, bytes: 0 }),
+                        BucketEvent::AccessRestored => None,
+                        BucketEvent::Restored => {
+                            let event = self.finish_restore();
+                            if self.is_idle() && self.inputs.is_empty() {
+                                return self.inputs;
+                            }
+                            Some(event)
+                        }
+                        BucketEvent::RestoreFailed => {
+                            self.restore_waiters.clear();
+                            if self.engine.is_idle() && self.inputs.is_empty() {
+                                return self.inputs;
+                            }
+                            None
+                        }
+                    },
+                    input = self.inputs.recv() => match input {
+                        Some(Input::Disconnect { cause, done }) => {
+                            let Some(close) = self.close_reason(cause) else {
+                                let _ = done.send(());
+                                continue;
+                            };
+                            // `carry:closed` takes effect before it is acknowledged.
+                            self.finish_work(|task| task.is_committing_passes).await;
+                            self.disconnect_all(close.code()).await;
+                            let _ = done.send(());
+                            return self.inputs;
+                        }
+                        Some(input) => self.event_of(input).await,
+                        None => {
+                            self.finish_work(|task| !task.engine.is_idle()).await;
+                            return self.inputs;
+                        }
+                    },
+                    () = sleep_until(wake) => {
+                        if self.may_close() {
+                            return self.inputs;
+                        }
+                        Some(Event::Tick)
+                    }
+                }
+            };
+            let Some(event) = event else {
+                continue;
+            };
+            consume_budget_for(weight_of(&event)).await;
+            if self.handle(event).await == Next::End {
+                return self.inputs;
+            }
+        }
+    }
+
+    /// With what everybody is closed where the space's row changed so, if they are.
+    fn close_reason(&self, cause: DisconnectCause) -> Option<Close> {
+        match cause {
+            DisconnectCause::HostingState(None) => Some(Close::NotAReader),
+            DisconnectCause::RestoreNeeded => Some(Close::TryAgainLater),
+            DisconnectCause::ReadKey(read_key) => {
+                (read_key != self.read_key).then_some(Close::NotAReader)
+            }
+            DisconnectCause::HostingState(Some(now)) => {
+                let is_current = self.hosting_state().is_like(&now);
+                (!is_current).then_some(Close::TryAgainLater)
+            }
+        }
+    }
+
+    fn hosting_state(&self) -> HeldAs {
+        HeldAs {
+            read_key: self.read_key,
+            terms: self.terms,
+        }
+    }
+
+    /// Drives the work in flight, without taking input, while `is_busy` holds and for at most
+    /// [`FINISH_TIMEOUT`], so that peers need not send it again.
+    async fn finish_work(&mut self, is_busy: fn(&SpaceTask) -> bool) -> Next {
+        let end = Instant::now() + FINISH_TIMEOUT;
+        while is_busy(self) && Instant::now() < end {
+            let wake = self.wake_at().map_or(end, |at| at.min(end));
+            let event = tokio::select! {
+                biased;
+                Some(event) = self.in_flight.next(), if !self.in_flight.is_empty() => event,
+                () = self.guard.revoked() => return Next::End,
+                () = sleep_until(Some(wake)) => Event::Tick,
+            };
+            if self.handle(event).await == Next::End {
+                return Next::End;
+            }
+        }
+        Next::Continue
+    }
+
+    /// When there is something to do without anything having come.
+    fn wake_at(&self) -> Option<Instant> {
+        let engine = self
+            .engine
+            .next_wake()
+            .map(|millis| self.shared.instant_of(millis));
+        let idle = self
+            .idle_since
+            .map(|since| since + self.shared.config.idle_timeout);
+        let report = self
+            .is_report_stale
+            .then(|| self.shared.instant_of(self.reported_at + REPORT_INTERVAL));
+        [engine, idle, report].into_iter().flatten().min()
+    }
+
+    fn may_close(&self) -> bool {
+        let idle_timeout = self.shared.config.idle_timeout;
+        self.inputs.is_empty()
+            && self
+                .idle_since
+                .is_some_and(|since| since.elapsed() >= idle_timeout)
+    }
+
+    /// What an input is to the engine; the link is told here who is in.
+    async fn event_of(&mut self, input: Input) -> Option<Event> {
+        if matches!(input, Input::Join(_) | Input::Message { .. }) {
+            self.last_active = self.shared.now();
+        }
+        if matches!(input, Input::Join(_) | Input::Restore { .. }) {
+            self.bucket_reader.retry_now();
+        }
+        match input {
+            Input::Join(authenticated) => self.join(authenticated).await,
+            Input::Message {
+                connection,
+                message,
+                bytes,
+            } => Some(Event::Message {
+                peer: peer_of(connection),
+                message,
+                bytes,
+            }),
+            Input::Barrier(connection, barrier) => {
+                self.barriers.push((peer_of(connection), barrier));
+                None
+            }
+            Input::Credit { connection, bytes } => Some(Event::Room {
+                peer: peer_of(connection),
+                bytes,
+            }),
+            Input::Leave { connection } => {
+                self.sockets.remove(connection);
+                Some(Event::PeerLeft {
+                    peer: peer_of(connection),
+                })
+            }
+            Input::Restore { done } => {
+                match self.bucket_reader.needs_restore() {
+                    true => self.restore_waiters.push(done),
+                    false => drop(done.send(())),
+                }
+                None
+            }
+            Input::Disconnect { .. } => None,
+        }
+    }
+
+    /// Admits a peer (04 §5.3 steps 7–9): the older socket of its DID goes, the
+    /// welcome is released, and it is a peer, in one step.
+    async fn join(&mut self, authenticated: AuthenticatedPeer) -> Option<Event> {
+        let AuthenticatedPeer {
+            connection,
+            did,
+            read_key,
+            address,
+        } = authenticated;
+        if !self.is_admitting() {
+            send(&self.to_front, ToFront::NotOwner { connection }).await;
+            return None;
+        }
+        if read_key != self.read_key || self.engine.is_session_barred(&did) {
+            send(
+                &self.to_front,
+                ToFront::Refused {
+                    connection,
+                    code: Close::NotAReader.code(),
+                },
+            )
+            .await;
+            return None;
+        }
+        let engine = &self.engine;
+        let is_member = |connection| engine.is_named(peer_of(connection));
+        let now = Instant::now();
+        let admission = self.sockets.admit(did, connection, now, is_member);
+        let exceeded = match admission {
+            Admission::Admitted | Admission::Replaces(_) => None,
+            Admission::RateLimited => Some("replacements"),
+            Admission::Evicts(_) | Admission::Full => Some("peers"),
+        };
+        if let Some(limit) = exceeded {
+            self.metrics().count(Count::Limited(limit));
+        }
+        let evicted = match admission {
+            Admission::Full | Admission::RateLimited => {
+                let code = Close::TryAgainLater.code();
+                send(&self.to_front, ToFront::Refused { connection, code }).await;
+                return None;
+            }
+            Admission::Admitted => None,
+            Admission::Replaces(older) => Some((older, Close::Replaced)),
+            Admission::Evicts(other) => Some((other, Close::TryAgainLater)),
+        };
+        if let Some((connection, close)) = evicted {
+            let code = close.code();
+            send(&self.to_front, ToFront::Close { connection, code }).await;
+            self.handle(Event::PeerLeft {
+                peer: peer_of(connection),
+            })
+            .await;
+        }
+        send(&self.to_front, ToFront::Admitted { connection }).await;
+        Some(Event::PeerJoined {
+            peer: peer_of(connection),
+            did,
+            address,
+        })
+    }
+
+    async fn handle(&mut self, event: Event) -> Next {
+        self.is_committing_passes &= !matches!(event, Event::Committed { .. });
+        let mut effects = Vec::new();
+        self.engine.handle(self.shared.now(), event, &mut effects);
+        for effect in effects {
+            if self.execute(effect).await == Next::End {
+                return Next::End;
+            }
+        }
+        self.stall.set(self.engine.stall());
+        let was_idle = self.idle_since.is_some();
+        self.idle_since = match (self.is_idle(), self.idle_since) {
+            (true, None) => Some(Instant::now()),
+            (true, since) => since,
+            (false, _) => None,
+        };
+        let is_due = self.shared.now() >= self.reported_at + REPORT_INTERVAL;
+        if is_due || was_idle != self.idle_since.is_some() || self.memory.is_report_due() {
+            self.report_memory();
+        } else {
+            self.is_report_stale = true;
+        }
+        Next::Continue
+    }
+
+    fn is_admitting(&self) -> bool {
+        let current = self.shared.guard_for(&self.space);
+        current.is_some_and(|guard| guard.lease() == self.lease)
+    }
+
+    /// Whether nobody needs the space now.
+    fn is_idle(&self) -> bool {
+        self.engine.is_idle() && !self.bucket_reader.needs_restore()
+    }
+
+    fn report_memory(&mut self) {
+        self.reported_at = self.shared.now();
+        self.is_report_stale = false;
+        let Memory { bytes, spare } = self.engine.memory();
+        self.memory.report(Usage {
+            bytes: bytes + TASK_BYTES + self.engine.peers() * CONNECTION_BYTES,
+            reclaimable: spare,
+            is_idle: self.is_idle(),
+            last_active: self.last_active,
+        });
+    }
+
+    async fn disconnect_all(&mut self, code: u16) {
+        for connection in self.sockets.take_all() {
+            send(&self.to_front, ToFront::Close { connection, code }).await;
+        }
+    }
+
+    fn metrics(&self) -> &WorkerMetrics {
+        &self.shared.metrics
+    }
+}
+
+/// Whether the task goes on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Next {
+    Continue,
+    End,
+}
+
+fn peer_of(connection: ConnectionId) -> PeerId {
+    PeerId(connection.0)
+}
+
+fn connection_of(peer: PeerId) -> ConnectionId {
+    ConnectionId(peer.0)
+}
+
+/// Sleeps until then; without a time, for ever (an hour at a time).
+async fn sleep_until(at: Option<Instant>) {
+    const FAR: Duration = Duration::from_secs(3_600);
+    tokio::time::sleep_until(at.unwrap_or_else(|| Instant::now() + FAR)).await;
+}
+
+/// Says something to the front-end. One that is gone is noticed where it is heard.
+async fn send(to_front: &LinkSender<ToFront>, message: ToFront) {
+    let _ = to_front.send(message).await;
+}

@@ -1,0 +1,394 @@
+//! Reading a space back from the bucket after the database was lost (05 §16.4, 08 §15).
+//!
+//! Whatever a segment holds is judged like what a peer sends, by the same engine: first who may
+//! read and write, then what they wrote. Segments are read in passes, as versions follow others
+//! that may be in a later one, until a pass brings nothing more. One whose versions are all held is
+//! noted as known, and never read again. Files are found by one listing, and their bytes checked when
+//! the space is proven, which is due then.
+//!
+//! Nobody is let in before the access history is back. From then on peers come and go while the rest
+//! is read beside them.
+
+use std::collections::{HashSet, VecDeque};
+use std::pin::pin;
+
+use bucket::{
+    BucketError, FlushError, ListedSegment, adopt_files, forget_missing_segments, parse_segment,
+};
+use engine::Event;
+use futures::StreamExt;
+use link::ToFront;
+use minca_record::json::{Text, Value};
+use minca_record::required::is_access_collection;
+use minca_sync::close::Close;
+use store::{SegmentKey, StoreError};
+use tokio::time::{Duration, Instant};
+
+use super::bucket_reader::{BucketEvent, Feed, IngestOutcome};
+use super::{Input, Next, SpaceTask, send, sleep_until};
+use crate::connection::AuthenticatedPeer;
+use crate::scheduling::{Submitter, cost_of_bytes};
+use crate::system::unix_seconds;
+
+/// Whoever wants in while the access history takes longer is told to dial again (08 §15).
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The bucket is listed so often where a listing has segments that are gone.
+const MAX_LISTINGS: usize = 5;
+
+/// How long it is before a space that waits for its store sees that the host stops, and before an old
+/// listing is asked for anew. Most spaces are back whole within that: who comes to one waits for it,
+/// and has nothing to send that is on its way from the bucket.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Segments read at once while nobody can be let in: at a vendor each takes its time, however
+/// short it is …
+const MAX_CONCURRENT_READS: usize = 8;
+/// … where none is longer than this.
+const SMALL_SEGMENT_BYTES: u64 = 4 << 20;
+
+/// What is read of segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RestoreScope {
+    /// Access changes: who may read and write.
+    Access,
+    All,
+}
+
+/// Segments that were listed and whose versions nobody has.
+#[derive(Debug, Default)]
+struct Faults {
+    missing: u64,
+    /// They are not what their name says.
+    damaged: u64,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum RestoreError {
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("the space's task is to end")]
+    Cancelled,
+}
+
+impl From<FlushError> for RestoreError {
+    fn from(error: FlushError) -> RestoreError {
+        match error {
+            FlushError::Store(error) => error.into(),
+            FlushError::Bucket(error) => error.into(),
+        }
+    }
+}
+
+/// Reads back what a space lacks: all of it, or all but its access history. False where that
+/// failed; it is gone on with where it was.
+pub(super) async fn restore(feed: &Feed, unrestored: RestoreScope) -> bool {
+    match try_restore(feed, unrestored).await {
+        Ok(()) => true,
+        Err(error) => {
+            // The store's failures are said elsewhere.
+            if let RestoreError::Bucket(error) = &error {
+                tracing::error!(%error, "a space could not be read back from the bucket");
+            }
+            false
+        }
+    }
+}
+
+async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), RestoreError> {
+    let mut segments = Segments::list(feed).await?;
+    if unrestored == RestoreScope::Access {
+        let Faults { missing, damaged } = segments.read(RestoreScope::Access).await?;
+        // What could not be read may say who was removed, and may be there when it is tried again.
+        if missing + damaged == 0 {
+            feed.report_access_restored().await;
+        }
+    }
+    let Faults { missing, damaged } = segments.read(RestoreScope::All).await?;
+    let Feed { shared, space, .. } = feed;
+    let lost = missing + damaged;
+    if lost > 0 {
+        tracing::error!(
+            segments = lost,
+            "segments are gone or damaged; devices may still have what was in them"
+        );
+        shared.metrics.segments_lost.inc_by(lost);
+    }
+    let (store, now) = (&*shared.store, unix_seconds());
+    forget_missing_segments(store, &shared.bucket, &feed.lease, space, segments.unlisted).await?;
+    adopt_files(store, &shared.bucket, &feed.lease, space, now).await?;
+    store.mark_restored(&feed.lease, space).await?;
+    // Versions that no segment holds as they are stored now, if any.
+    shared.queues.flush.committed(*space, 0);
+    Ok(())
+}
+
+/// The segments that are yet to be read.
+struct Segments<'a> {
+    feed: &'a Feed,
+    pending: Vec<ListedSegment>,
+    /// Where some are known.
+    known: HashSet<([u8; 16], u64)>,
+    /// Recorded but not listed, for example because they were compacted after a database backup.
+    unlisted: HashSet<SegmentKey>,
+}
+
+impl<'a> Segments<'a> {
+    /// Those that the bucket lists and that aren't known.
+    async fn list(feed: &'a Feed) -> Result<Segments<'a>, RestoreError> {
+        let mut pending = feed.shared.bucket.list_segments(&feed.space).await?;
+        let known = feed.shared.store.segment_keys(&feed.space).await?;
+        let positions = known.iter().map(|it| (it.writer, it.counter)).collect();
+        let mut unlisted: HashSet<SegmentKey> = known.into_iter().collect();
+        pending.retain(|segment| !unlisted.remove(&SegmentKey::from(segment)));
+        Ok(Segments {
+            feed,
+            pending,
+            known: positions,
+            unlisted,
+        })
+    }
+
+    /// Has a part of what they hold taken in. Where some are gone, whoever deleted them wrote their
+    /// versions into others first, which the listing may not have had: it is made anew.
+    async fn read(&mut self, scope: RestoreScope) -> Result<Faults, RestoreError> {
+        let mut listings = 1;
+        loop {
+            let faults = self.read_listed(scope).await?;
+            if faults.missing == 0 || listings == MAX_LISTINGS {
+                return Ok(faults);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            listings += 1;
+            *self = Segments::list(self.feed).await?;
+        }
+    }
+
+    async fn read_listed(&mut self, scope: RestoreScope) -> Result<Faults, RestoreError> {
+        let feed = self.feed;
+        sort_by_write_time(&mut self.pending);
+        let are_small = self
+            .pending
+            .iter()
+            .all(|segment| segment.bytes <= SMALL_SEGMENT_BYTES);
+        let concurrency = match scope {
+            RestoreScope::Access if are_small => MAX_CONCURRENT_READS,
+            RestoreScope::Access | RestoreScope::All => 1,
+        };
+        // With how many of its versions were held after the last pass.
+        let pending = std::mem::take(&mut self.pending).into_iter();
+        let mut incomplete: Vec<(ListedSegment, usize)> = pending.map(|it| (it, 0)).collect();
+        let mut faults = Faults::default();
+        loop {
+            let mut made_progress = false;
+            let reading = futures::stream::iter(std::mem::take(&mut incomplete));
+            let reading = reading.map(async |(segment, before)| {
+                let read = fetch_segment(feed, &segment, scope).await;
+                (segment, before, read)
+            });
+            let mut reading = pin!(reading.buffered(concurrency));
+            while let Some((segment, before, read)) = reading.next().await {
+                let SegmentContents {
+                    versions,
+                    is_complete,
+                } = match read {
+                    Ok(read) => read,
+                    Err(BucketError::NotFound) => {
+                        faults.missing += 1;
+                        self.pending.push(segment);
+                        continue;
+                    }
+                    Err(BucketError::BadSegment) => {
+                        faults.damaged += 1;
+                        self.pending.push(segment);
+                        continue;
+                    }
+                    Err(error) => return Err(error.into()),
+                };
+                let count = versions.len();
+                let ingested = feed
+                    .ingest(versions)
+                    .await?
+                    .ok_or(RestoreError::Cancelled)?;
+                made_progress |= ingested.stored.len() > before;
+                if ingested.stored.len() < count {
+                    incomplete.push((segment, ingested.stored.len()));
+                } else if is_complete {
+                    self.record_ingested(&segment, ingested).await?;
+                } else {
+                    self.pending.push(segment);
+                }
+            }
+            if incomplete.is_empty() || !made_progress {
+                self.pending
+                    .extend(incomplete.into_iter().map(|(it, _)| it));
+                return Ok(faults);
+            }
+        }
+    }
+
+    /// Notes a segment whose versions are all held. Any other stays in the bucket as it is, unknown,
+    /// for a time when more of it can be taken in; what is held of it is written anew. So is what is
+    /// in one that stands under the counter of another, as where a host could not note what it had
+    /// written.
+    async fn record_ingested(
+        &mut self,
+        segment: &ListedSegment,
+        ingested: IngestOutcome,
+    ) -> Result<(), RestoreError> {
+        if !self.known.insert((segment.writer, segment.name.counter)) {
+            return Ok(());
+        }
+        let Feed { space, lease, .. } = self.feed;
+        let store = &self.feed.shared.store;
+        if !ingested.dropped.is_empty() {
+            let recorded = store.note_dropped_bodies(lease, space, &ingested.dropped);
+            recorded.await?;
+        }
+        self.feed.record_segment(segment, ingested).await?;
+        Ok(())
+    }
+}
+
+/// What a segment holds.
+struct SegmentContents {
+    versions: Vec<Value>,
+    /// Whether that is all there is in it.
+    is_complete: bool,
+}
+
+async fn fetch_segment(
+    feed: &Feed,
+    segment: &ListedSegment,
+    scope: RestoreScope,
+) -> Result<SegmentContents, BucketError> {
+    let Feed { shared, space, .. } = feed;
+    let read = shared
+        .bucket
+        .get_segment(space, &segment.writer, &segment.name);
+    let bytes = read.await?;
+    let cost = cost_of_bytes(bytes.len());
+    let parse = move || {
+        let mut versions = parse_segment(&bytes).ok_or(BucketError::BadSegment)?;
+        let count = versions.len();
+        if scope == RestoreScope::Access {
+            versions.retain(is_access_version);
+        }
+        let is_complete = versions.len() == count;
+        Ok(SegmentContents {
+            versions,
+            is_complete,
+        })
+    };
+    let parsed = shared.pool.run(Submitter::host(*space), cost, parse);
+    parsed.await.ok_or(BucketError::BadSegment)?
+}
+
+impl SpaceTask {
+    /// Waits until it is known who may read and write. Where that can't be read, false: whoever waits
+    /// is told to dial again, and the next to come has it tried anew.
+    pub(super) async fn restore_access(&mut self, joining: &mut VecDeque<Input>) -> bool {
+        let began = Instant::now();
+        let mut can_admit = false;
+        while self.bucket_reader.needs_restore() && (!can_admit || began.elapsed() < POLL_INTERVAL)
+        {
+            let poll_at = if can_admit { began } else { Instant::now() } + POLL_INTERVAL;
+            let wake = self.wake_at().map_or(poll_at, |at| at.min(poll_at));
+            let event = tokio::select! {
+                biased;
+                () = self.guard.closing() => {
+                    can_admit = false;
+                    break;
+                }
+                Some(event) = self.in_flight.next(), if !self.in_flight.is_empty() => event,
+                event = self.bucket_reader.next(&self.shared, self.space, self.lease) => match event {
+                    BucketEvent::Versions(versions) => Event::ReadBack { versions, bytes: 0 },
+                    BucketEvent::AccessRestored => {
+                        can_admit = true;
+                        continue;
+                    }
+                    BucketEvent::Restored => {
+                        can_admit = true;
+                        self.finish_restore()
+                    }
+                    BucketEvent::RestoreFailed => break,
+                },
+                () = sleep_until(Some(wake)) => Event::Tick,
+            };
+            if self.handle(event).await == Next::End {
+                can_admit = false;
+                break;
+            }
+            if self.inputs.is_closed() {
+                self.finish_work(|task| !task.engine.is_idle()).await;
+                can_admit = false;
+                break;
+            }
+            if began.elapsed() > ADMISSION_TIMEOUT
+                && self.reject_waiters(joining).await == Next::End
+            {
+                return false;
+            }
+        }
+        if !can_admit {
+            self.reject_waiters(joining).await;
+        }
+        can_admit
+    }
+
+    /// Tells whoever has the space read back that it is whole.
+    pub(super) fn finish_restore(&mut self) -> Event {
+        self.metrics().restored.inc();
+        for done in self.restore_waiters.drain(..) {
+            let _ = done.send(());
+        }
+        Event::IsWhole
+    }
+
+    /// Tells whoever wants in to dial again. To end where the space's row changed: what was
+    /// read of it is not so any more.
+    async fn reject_waiters(&mut self, joining: &mut VecDeque<Input>) -> Next {
+        let mut next = Next::Continue;
+        let code = Close::TryAgainLater.code();
+        let mut waiting = std::mem::take(joining);
+        while let Ok(input) = self.inputs.try_recv() {
+            waiting.push_back(input);
+        }
+        for input in waiting {
+            match input {
+                Input::Join(AuthenticatedPeer { connection, .. }) if !self.is_admitting() => {
+                    send(&self.to_front, ToFront::NotOwner { connection }).await;
+                }
+                Input::Join(AuthenticatedPeer { connection, .. }) => {
+                    send(&self.to_front, ToFront::Refused { connection, code }).await;
+                }
+                // Whoever asked for it is answered when it is done.
+                request @ Input::Restore { .. } => joining.push_back(request),
+                Input::Disconnect { cause, done } => {
+                    let _ = done.send(());
+                    if self.close_reason(cause).is_some() {
+                        next = Next::End;
+                    }
+                }
+                Input::Message { .. }
+                | Input::Barrier(..)
+                | Input::Credit { .. }
+                | Input::Leave { .. } => {}
+            }
+        }
+        next
+    }
+}
+
+/// Puts segments about in the order they were written in, so that what is followed comes first.
+pub(super) fn sort_by_write_time(segments: &mut [ListedSegment]) {
+    segments.sort_by_key(|segment| (segment.written, segment.writer, segment.name.counter));
+}
+
+fn is_access_version(version: &Value) -> bool {
+    let collection = version.as_object().and_then(|it| it.get("collection"));
+    let collection: Option<&Text> = collection.and_then(Value::as_text);
+    collection.is_some_and(is_access_collection)
+}

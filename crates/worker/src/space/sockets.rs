@@ -1,0 +1,179 @@
+//! Who is connected in a space: one socket per DID, and so many in all.
+
+use std::collections::{HashMap, VecDeque};
+
+use link::ConnectionId;
+use minca_record::did::Did;
+use tokio::time::{Duration, Instant};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// The sockets of one space.
+#[derive(Debug)]
+pub(crate) struct Sockets {
+    /// Peers at once, and how often a minute one may replace itself (04 §7.2).
+    max_peers: usize,
+    max_replacements: usize,
+    by_did: HashMap<Did, Socket>,
+    dids: HashMap<ConnectionId, Did>,
+}
+
+#[derive(Debug)]
+struct Socket {
+    connection: ConnectionId,
+    since: Instant,
+    /// When this DID replaced its older socket, within the last minute.
+    replacements: VecDeque<Instant>,
+}
+
+/// What becomes of a newcomer (04 §5.3 steps 7 and 9).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Admission {
+    /// It is in.
+    Admitted,
+    /// It is in, and the older socket of its DID goes.
+    Replaces(ConnectionId),
+    /// It is in, and this one makes room.
+    Evicts(ConnectionId),
+    /// There is no room for it.
+    Full,
+    /// It replaced itself too often; the older socket stays.
+    RateLimited,
+}
+
+impl Sockets {
+    pub(crate) fn new(max_peers: usize, max_replacements: usize) -> Sockets {
+        Sockets {
+            max_peers,
+            max_replacements,
+            by_did: HashMap::new(),
+            dids: HashMap::new(),
+        }
+    }
+
+    /// Takes a newcomer in. In a full space the one goes that is connected longest of
+    /// those that are not `named`: no members, by their notes and their session DIDs.
+    pub(crate) fn admit(
+        &mut self,
+        did: Did,
+        connection: ConnectionId,
+        now: Instant,
+        is_member: impl Fn(ConnectionId) -> bool,
+    ) -> Admission {
+        if let Some(socket) = self.by_did.get_mut(&did) {
+            let is_old = |at: &mut Instant| now.duration_since(*at) >= MINUTE;
+            while socket.replacements.pop_front_if(is_old).is_some() {}
+            if socket.replacements.len() >= self.max_replacements {
+                return Admission::RateLimited;
+            }
+            socket.replacements.push_back(now);
+            socket.since = now;
+            let older = std::mem::replace(&mut socket.connection, connection);
+            self.dids.remove(&older);
+            self.dids.insert(connection, did);
+            return Admission::Replaces(older);
+        }
+        let mut admission = Admission::Admitted;
+        if self.by_did.len() >= self.max_peers {
+            let non_member = self
+                .by_did
+                .values()
+                .filter(|socket| !is_member(socket.connection))
+                .min_by_key(|socket| (socket.since, socket.connection))
+                .map(|socket| socket.connection);
+            let Some(non_member) = non_member else {
+                return Admission::Full;
+            };
+            self.remove(non_member);
+            admission = Admission::Evicts(non_member);
+        }
+        self.dids.insert(connection, did);
+        let socket = Socket {
+            connection,
+            since: now,
+            replacements: VecDeque::new(),
+        };
+        self.by_did.insert(did, socket);
+        admission
+    }
+
+    /// A socket is gone. One that was replaced takes nothing of the newer with it.
+    pub(crate) fn remove(&mut self, connection: ConnectionId) {
+        if let Some(did) = self.dids.remove(&connection) {
+            self.by_did.remove(&did);
+        }
+    }
+
+    /// Everyone's connection; nobody is in any more.
+    pub(crate) fn take_all(&mut self) -> Vec<ConnectionId> {
+        self.by_did.clear();
+        self.dids
+            .drain()
+            .map(|(connection, _)| connection)
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use minca_record::hash::sha256;
+    use minca_record::signing::SigningKey;
+
+    fn did(number: u8) -> Did {
+        let mut uniform = [0x5a; 48];
+        uniform[..32].copy_from_slice(&sha256(&[number]));
+        SigningKey::from_uniform(&uniform).did()
+    }
+
+    fn no_members(_: ConnectionId) -> bool {
+        false
+    }
+
+    #[test]
+    fn the_older_socket_leaving_late_takes_nothing_of_the_newer_with_it() {
+        let (mut sockets, now) = (Sockets::new(9, 10), Instant::now());
+        let admit = |sockets: &mut Sockets, number| {
+            sockets.admit(did(1), ConnectionId(number), now, no_members)
+        };
+        assert_eq!(admit(&mut sockets, 1), Admission::Admitted);
+        assert_eq!(admit(&mut sockets, 2), Admission::Replaces(ConnectionId(1)));
+        sockets.remove(ConnectionId(1));
+        assert_eq!(admit(&mut sockets, 3), Admission::Replaces(ConnectionId(2)));
+        sockets.remove(ConnectionId(3));
+        assert_eq!(admit(&mut sockets, 4), Admission::Admitted);
+    }
+
+    #[test]
+    fn a_did_may_replace_itself_ten_times_a_minute_and_then_keeps_the_older() {
+        let (mut sockets, start) = (Sockets::new(9, 10), Instant::now());
+        for number in 0..=10 {
+            let now = start + Duration::from_secs(number);
+            let admission = sockets.admit(did(1), ConnectionId(number), now, no_members);
+            assert_ne!(admission, Admission::RateLimited);
+        }
+        let again = |sockets: &mut Sockets, second| {
+            let now = start + Duration::from_secs(second);
+            sockets.admit(did(1), ConnectionId(second), now, no_members)
+        };
+        assert_eq!(again(&mut sockets, 60), Admission::RateLimited);
+        assert_eq!(
+            again(&mut sockets, 61),
+            Admission::Replaces(ConnectionId(10))
+        );
+    }
+
+    #[test]
+    fn a_full_space_lets_go_of_the_longest_connected_stranger_and_of_no_member() {
+        let (mut sockets, now) = (Sockets::new(3, 10), Instant::now());
+        let is_member = |connection: ConnectionId| [1, 4, 5].contains(&connection.0);
+        let mut admit =
+            |number: u8| sockets.admit(did(number), ConnectionId(number.into()), now, is_member);
+        for number in 1..=3 {
+            assert_eq!(admit(number), Admission::Admitted);
+        }
+        assert_eq!(admit(4), Admission::Evicts(ConnectionId(2)));
+        assert_eq!(admit(5), Admission::Evicts(ConnectionId(3)));
+        assert_eq!(admit(6), Admission::Full);
+    }
+}

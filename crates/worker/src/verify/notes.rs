@@ -1,0 +1,34 @@
+//! Checking the note in a peer's `who` (04 §6.4).
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use minca_record::did::Did;
+use minca_record::json::Value;
+use minca_sync::who::shown_note;
+use tokio::sync::Semaphore;
+
+/// Threads that check notes at once. A connection waits for its own, so that no more wait
+/// than there are connections.
+const AT_ONCE: usize = 2;
+
+/// Where notes are checked.
+#[derive(Debug)]
+pub(crate) struct NoteVerifier(Semaphore);
+
+impl Default for NoteVerifier {
+    fn default() -> NoteVerifier {
+        NoteVerifier(Semaphore::new(AT_ONCE))
+    }
+}
+
+impl NoteVerifier {
+    /// The account that a `who` shows for the key `session`, by this machine's clock.
+    pub(crate) async fn verified_account(&self, session: Did, payload: Value) -> Option<Did> {
+        let _permit = self.0.acquire().await.ok()?;
+        let check = move || {
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs();
+            shown_note(&payload, &session, now).map(|note| note.root())
+        };
+        tokio::task::spawn_blocking(check).await.ok()?
+    }
+}
