@@ -1,4 +1,4 @@
-//! What an operator may change of a worker.
+//! Worker configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,48 +12,46 @@ pub struct WorkerConfig {
     pub name: String,
     /// The `host:port` at which other processes reach the worker's link, if they can.
     pub link_address: Option<String>,
-    /// Threads that check signatures; at least one.
+    /// Threads in the CPU pool, at least 1.
     pub verify_threads: usize,
-    /// A space nobody is connected to is closed after so long.
+    /// How long a space without peers stays open.
     pub idle_timeout: Duration,
-    /// Bytes that open spaces may take in memory, all together.
+    /// Memory budget for all open spaces, in bytes.
     pub space_memory: usize,
-    /// Bytes of files on their way to the bucket that may be in memory.
+    /// Memory budget for file uploads to the bucket, in bytes.
     pub file_memory: usize,
-    /// Bytes of small files that are kept in memory for who asks next.
+    /// Capacity of the small-file cache.
     pub file_cache_bytes: usize,
-    /// How long whoever comes to a space waits for that before it is told to dial again: less
-    /// than a front-end waits for an answer.
+    /// How long a joining peer waits for memory before it is told to redial. Must be shorter than
+    /// the front-end's admission timeout.
     pub memory_wait_timeout: Duration,
-    /// How long a lease lasts. It is renewed at a third of that.
+    /// The lease TTL. Leases are renewed every third of it.
     pub lease: Duration,
-    /// Commits of different shards that may be landing at once, at least 1. Each
-    /// needs a connection of the store.
+    /// Concurrent commits across shards, at least 1. Each uses one store connection.
     pub max_concurrent_commits: usize,
     /// Store connections that peers' downloads may occupy, at least 1.
     pub max_concurrent_bulk_reads: usize,
     /// Bytes for messages that take unusually much memory to parse, such as long arrays of numbers.
     pub parse_memory: usize,
-    /// What was written is in the bucket at the latest after so long.
+    /// The age at which a commit is flushed to the bucket.
     pub flush_after: Duration,
-    /// What a space wrote is brought there at once when it is so much, in bytes; the
-    /// size a segment is filled to.
+    /// The target segment size. A space is flushed as soon as it can fill a segment.
     pub segment_bytes: usize,
-    /// Segments that hold what the store dropped, or many small ones, are rewritten after so
-    /// long. A dropped body has to be gone within a day (08 §14.4).
+    /// The delay before compacting segments that are small or contain dropped bodies. A dropped
+    /// body must be gone within a day (08 §14.4).
     pub compact_after: Duration,
-    /// A space is proven again after so long: database and bucket held against each other.
+    /// How often each space's database rows are verified against the bucket.
     pub scrub_interval: Duration,
-    /// How often segments that others wrote are looked for while a space is in use; `None` where
-    /// nobody else writes to the bucket.
+    /// How often an open space polls for other writers' segments; `None` if the host is the
+    /// bucket's only writer.
     pub pull_interval: Option<Duration>,
-    /// Peers in one space at once (04 §7.2).
+    /// Maximum concurrent peers in one space (04 §7.2).
     pub peers_per_space: usize,
-    /// How often a minute one DID may replace its own socket in a space (04 §7.2).
+    /// How many times per minute one DID may replace its socket in a space (04 §7.2).
     pub replacements_per_minute: usize,
-    /// Microseconds of work a minute for all who come from one address, in all spaces. More waits.
+    /// Estimated CPU time per minute, across all spaces, above which an address is throttled.
     pub cpu_micros_per_address: u64,
-    /// The numbers of every open space.
+    /// Limits that apply to each open space.
     pub engine: Arc<EngineConfig>,
 }
 

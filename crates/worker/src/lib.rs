@@ -1,12 +1,11 @@
-//! Engines and what drives them.
+//! The worker: runs an engine for each open space of the shards it owns.
 //!
-//! A worker hears front-ends over a link. One task hears the link and knows
-//! which connection is in which space (`router`); a task per connection parses
-//! what its peer sends; a task per open space drives an engine; a task per shard
-//! commits what they hand it; threads of their own check signatures; `jobs`
-//! write to the bucket; `shards` manages the leases. Each hands on over a bounded
-//! channel and waits where that is full, so that a slow part slows what feeds
-//! it, down to the socket, and nothing else.
+//! A message from a front-end passes through `connection` (routing and parsing), `space` (one task
+//! and engine per space), `verify` (signatures) and `database` (group commit per shard). The stages
+//! are joined by bounded channels, so backpressure reaches only the sockets that feed a slow stage.
+//!
+//! `shards` manages leases, `jobs` maintains the bucket, `files` transfers files and `hosting`
+//! applies passes. `memory` and `scheduling` share resources between tenants.
 
 mod config;
 mod connection;

@@ -1,4 +1,4 @@
-//! What a worker counts (08 §21). No label names a space, a DID or an address.
+//! Worker metrics (08 §21). No label names a space, a DID or an address.
 
 use bucket::DeletionLog;
 use engine::{Answer, Count};
@@ -16,33 +16,32 @@ pub struct WorkerMetrics {
     pub reasons: IntCounterVec,
     /// Seconds from a version's arrival to its `stored`.
     pub ack_seconds: Histogram,
-    /// What went over a limit, by the limit.
+    /// Limit violations, by limit.
     pub limited: IntCounterVec,
-    /// Files being fetched, by what became of them: `kept`; `nobody-has-it`, `no-room`,
-    /// `not-put`, which wait; `garbage` and `given-up`, asked of another peer.
+    /// File fetches by outcome: `kept`; `nobody-has-it`, `no-room` and `not-put`, which are retried
+    /// later; `garbage` and `given-up`, which are retried with another peer.
     pub files: IntCounterVec,
-    /// Files that wait to be fetched, and seconds since the one that waits longest came to be wanted.
+    /// Files waiting to be fetched, and the age of the oldest in seconds.
     pub files_waiting: IntGauge,
     pub oldest_waiting_file: IntGauge,
     /// Bytes of files, `kept` and `served`.
     pub file_bytes: IntCounterVec,
-    /// Commits that failed; what they held was judged again.
+    /// Failed commits. Their versions are judged again.
     pub commits_failed: IntCounter,
-    /// Steps of the store that failed, by what was asked of it.
+    /// Failed store operations, by kind.
     pub store_failures: IntCounterVec,
-    /// Versions that were judged well and that the store could not take.
+    /// Accepted versions that the store could not write.
     pub unplaceable: IntCounter,
-    /// Spaces by temperature: `open` are in memory, the rest cost rows alone.
+    /// Spaces by temperature. `open` spaces are in memory.
     pub spaces: IntGaugeVec,
     /// Open spaces with versions that wait for a `missing` or `refused` dependency.
     pub stalled_spaces: IntGaugeVec,
-    /// Bytes that open spaces take in memory, about, and that they may take.
+    /// Estimated memory of open spaces, and its limit, in bytes.
     pub memory: IntGauge,
     pub memory_budget: IntGauge,
     /// Spaces that wait for memory to be opened.
     pub waiting_for_memory: IntGauge,
-    /// What spaces did to make room: `closed`, `given-back`; and `refused`, where there was
-    /// none for too long.
+    /// Results of memory pressure: `closed`, `given-back`, or `refused` after a timeout.
     pub memory_pressure: IntCounterVec,
     /// Shards whose lease this worker holds.
     pub shards: IntGauge,
@@ -52,42 +51,40 @@ pub struct WorkerMetrics {
     pub shard_changes: IntCounterVec,
     /// Seconds that a handover waited for the shard's spaces to close.
     pub handover_seconds: Histogram,
-    /// Seconds that the bucket is behind, by what it lacks: `write`, what no segment holds yet;
-    /// `rewrite`, what segments still hold. And how many that may be while all is well.
+    /// Seconds of flush (`write`) and compaction (`rewrite`) lag, and their healthy maximums.
     pub bucket_lag: IntGaugeVec,
     pub bucket_lag_bound: IntGaugeVec,
     /// Segments written.
     pub segments: IntCounter,
-    /// 1 while the operator has segments neither rewritten nor deleted nor proven, else 0.
+    /// 1 while compaction, deletion and scrubbing are paused, otherwise 0.
     pub paused: IntGauge,
-    /// Spaces whose segments were rewritten where that was worth it: `done`, `failed`.
+    /// Space compactions: `done`, `failed`.
     pub compactions: IntCounterVec,
     /// Deletions by kind.
     pub deletions: DeletionLog,
     /// Seconds by which the retention clock holds deletions back.
     pub clock_lag: IntGauge,
-    /// Passes of carry spaces that were read: `counts`, `none` (any more), `unreadable`.
+    /// Passes applied: `counts`, `none` (removed), `unreadable`.
     pub passes: IntCounterVec,
-    /// Spaces proven in the background: `good`, `differs`, `failed`, `too_large`.
+    /// Spaces scrubbed: `good`, `mended`, `differs`, `failed`, `too_large`.
     pub scrubs: IntCounterVec,
-    /// Seconds since the space was proven that was proven longest ago.
+    /// Seconds since the least recently scrubbed space was scrubbed.
     pub oldest_scrub: IntGauge,
-    /// Spaces read back from the bucket.
+    /// Spaces restored from the bucket.
     pub restored: IntCounter,
-    /// Segments that could not be read back, gone or damaged.
+    /// Segments found missing or damaged during a restore.
     pub segments_lost: IntCounter,
-    /// Segments of others that were looked at: `read`, `waits` for other versions, `damaged`,
-    /// `too_large`.
+    /// Other writers' segments pulled: `read`, `waits` (for dependencies), `damaged`, `too_large`.
     pub pulled: IntCounterVec,
     /// Runs of background jobs.
     pub jobs: JobMetrics,
 }
 
 impl WorkerMetrics {
-    /// Makes the metrics and registers them.
+    /// Creates and registers the metrics.
     ///
     /// # Errors
-    /// Where the registry has one of these names already.
+    /// If one of the names is already registered.
     pub fn register(registry: &Registry) -> prometheus::Result<WorkerMetrics> {
         let counters = |name: &str, help: &str, label: &str| {
             IntCounterVec::new(Opts::new(name, help), &[label])
@@ -97,7 +94,7 @@ impl WorkerMetrics {
         ];
         let ack_seconds = HistogramOpts::new(
             "minca_host_ack_seconds",
-            "From a version's arrival to its stored",
+            "Time from receiving a version to acknowledging it",
         )
         .buckets(buckets);
         let metrics = WorkerMetrics {
@@ -116,21 +113,21 @@ impl WorkerMetrics {
             ack_seconds: Histogram::with_opts(ack_seconds)?,
             limited: counters(
                 "minca_host_sync_limited_total",
-                "What went over a limit of sync",
+                "Sync limit violations, by limit",
                 "limit",
             )?,
             files: counters(
                 "minca_host_files_total",
-                "Files being fetched, by what became of them",
+                "File fetches, by outcome",
                 "outcome",
             )?,
             files_waiting: IntGauge::new(
                 "minca_host_files_waiting",
-                "Files that versions name and that are to be fetched, 10000 where there are more",
+                "Referenced files waiting to be fetched, capped at 10000",
             )?,
             oldest_waiting_file: IntGauge::new(
                 "minca_host_oldest_waiting_file_seconds",
-                "Since the file came to be wanted that has waited longest",
+                "Age of the oldest file waiting to be fetched",
             )?,
             file_bytes: counters(
                 "minca_host_file_bytes_total",
@@ -143,12 +140,12 @@ impl WorkerMetrics {
             )?,
             store_failures: counters(
                 "minca_host_store_failures_total",
-                "Steps of the store that failed, by what was asked",
+                "Failed database operations, by kind",
                 "step",
             )?,
             unplaceable: IntCounter::new(
                 "minca_host_unplaceable_total",
-                "Versions the store could not take",
+                "Accepted versions that the database could not store",
             )?,
             spaces: IntGaugeVec::new(
                 Opts::new("minca_host_spaces", "Spaces by temperature"),
@@ -163,11 +160,11 @@ impl WorkerMetrics {
             )?,
             memory: IntGauge::new(
                 "minca_host_space_memory_bytes",
-                "What open spaces take in memory, about",
+                "Estimated memory used by open spaces",
             )?,
             memory_budget: IntGauge::new(
                 "minca_host_space_memory_budget_bytes",
-                "What open spaces may take in memory",
+                "Memory budget for open spaces",
             )?,
             waiting_for_memory: IntGauge::new(
                 "minca_host_spaces_waiting",
@@ -175,7 +172,7 @@ impl WorkerMetrics {
             )?,
             memory_pressure: counters(
                 "minca_host_space_memory_short_total",
-                "What was done because open spaces had no memory left",
+                "Spaces closed, shrunk or refused under memory pressure",
                 "done",
             )?,
             shards: IntGauge::new("minca_host_shards", "Shards whose lease this process holds")?,
@@ -195,24 +192,24 @@ impl WorkerMetrics {
             bucket_lag: IntGaugeVec::new(
                 Opts::new(
                     "minca_host_bucket_behind_seconds",
-                    "Since the oldest thing that the bucket is yet to follow",
+                    "Age of the oldest change not yet applied to the bucket",
                 ),
                 &["what"],
             )?,
             bucket_lag_bound: IntGaugeVec::new(
                 Opts::new(
                     "minca_host_bucket_behind_bound_seconds",
-                    "What the bucket may be behind while all is well",
+                    "Maximum healthy lag of the bucket",
                 ),
                 &["what"],
             )?,
             paused: IntGauge::new(
                 "minca_host_bucket_paused",
-                "1 while segments are neither rewritten nor deleted nor proven",
+                "1 while compaction, deletion and scrubbing are paused",
             )?,
             compactions: counters(
                 "minca_host_compactions_total",
-                "Spaces whose segments were looked through and rewritten where that was worth it",
+                "Space compactions, by outcome",
                 "outcome",
             )?,
             deletions: DeletionLog::register(registry)?,
@@ -222,29 +219,29 @@ impl WorkerMetrics {
             )?,
             passes: counters(
                 "minca_host_passes_total",
-                "Passes of carry spaces that were read, by what they say",
+                "Carry-space passes applied, by result",
                 "result",
             )?,
             scrubs: counters(
                 "minca_host_proofs_total",
-                "Spaces of which database and bucket were held against each other",
+                "Spaces scrubbed against the bucket, by outcome",
                 "outcome",
             )?,
             oldest_scrub: IntGauge::new(
                 "minca_host_oldest_proof_seconds",
-                "Since the space was proven that was proven longest ago",
+                "Longest time since any space was last scrubbed",
             )?,
             restored: IntCounter::new(
                 "minca_host_restored_spaces_total",
-                "Spaces read back from the bucket.",
+                "Spaces restored from the bucket",
             )?,
             segments_lost: IntCounter::new(
                 "minca_host_segments_lost_total",
-                "Segments that could not be read back, gone or damaged.",
+                "Segments found missing or damaged during a restore",
             )?,
             pulled: counters(
                 "minca_host_pulled_segments_total",
-                "Segments of other clients, by what came of reading them",
+                "Other writers' segments pulled, by outcome",
                 "outcome",
             )?,
             segments: IntCounter::new(
@@ -301,7 +298,7 @@ impl WorkerMetrics {
         reasons.inc();
     }
 
-    /// Counts what an engine counted.
+    /// Records an engine's metric event.
     pub(crate) fn count(&self, count: Count) {
         match count {
             Count::Answer(answer) => self.versions.with_label_values(&[label(answer)]).inc(),

@@ -1,4 +1,4 @@
-//! What the tasks of one worker have in common.
+//! The state shared by all tasks of a worker.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -24,7 +24,7 @@ use crate::scheduling::{AddressLimiter, CpuPool, FairSemaphore};
 use crate::shards::{Leases, ShardGuard};
 use crate::verify::NoteVerifier;
 
-/// Shared by all tasks of a worker; none of it is written to but through itself.
+/// Each mutable field does its own synchronization.
 pub(crate) struct Shared {
     pub(crate) config: WorkerConfig,
     /// This worker's id in the registry and in its leases.
@@ -39,32 +39,26 @@ pub(crate) struct Shared {
     pub(crate) notes: NoteVerifier,
     pub(crate) bulk_reads: FairSemaphore,
     pub(crate) address_limiter: AddressLimiter,
-    /// The leases of the moment.
     pub(crate) leases: watch::Receiver<Leases>,
     pub(crate) queues: Queues,
     pub(crate) space_locks: SpaceLocks,
-    /// Whether the bucket is left as it is.
     pub(crate) pause: Pause,
-    /// What open spaces take.
     pub(crate) memory: Arc<SpaceMemory>,
-    /// Room for parts of files.
     pub(crate) upload_budget: UploadBudget,
     pub(crate) file_cache: FileCache,
     pub(crate) metrics: WorkerMetrics,
     /// The number of connections, which the router reports.
     pub(crate) connections: AtomicU64,
-    /// Commands for the router.
     pub(crate) router: mpsc::Sender<RouterCommand>,
-    /// How the spaces open here are held.
     pub(crate) open_spaces: OpenSpaces,
-    /// What is done for subscriptions, if the host has any.
+    /// `None` if the host does not offer subscriptions.
     pub(crate) hosting: Option<Arc<HostingContext>>,
-    /// Where engines' clocks begin.
+    /// The epoch of the engines' clock.
     pub(crate) started: Instant,
 }
 
 impl Shared {
-    /// What a space is written under now; `None` where its shard isn't held here.
+    /// The lease of the space's shard, if it is valid.
     pub(crate) fn lease_for(&self, space: &ContentId) -> Option<Lease> {
         self.lease_of(self.store.shard_of(space))
     }
@@ -89,7 +83,7 @@ impl Shared {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(Millis::MAX)
     }
 
-    /// When the engines' clock shows `millis`.
+    /// Converts a time on the engines' clock.
     pub(crate) fn instant_of(&self, millis: Millis) -> Instant {
         self.started + Duration::from_millis(millis)
     }

@@ -9,7 +9,6 @@ pub(crate) fn random_id() -> Result<[u8; 16], getrandom::Error> {
     Ok(id)
 }
 
-/// The current Unix time.
 pub(crate) fn unix_seconds() -> u64 {
     UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs())
 }

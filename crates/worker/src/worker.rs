@@ -24,7 +24,6 @@ use crate::shared::Shared;
 use crate::system::unix_seconds;
 use crate::verify::NoteVerifier;
 
-/// Orders that may wait for the router.
 const COMMAND_QUEUE_CAPACITY: usize = 16;
 
 /// How long a stop waits for the router to process the last messages of a link that is down.
@@ -39,11 +38,11 @@ pub enum StartError {
     Threads(#[from] std::io::Error),
 }
 
-/// Where a worker keeps what it holds.
+/// A worker's database handles.
 pub struct Stores {
-    /// The entries of spaces.
+    /// Spaces and their versions.
     pub spaces: Arc<dyn Store>,
-    /// What it is to hold for subscriptions, if the host has any.
+    /// `None` if the host does not offer subscriptions.
     pub hosting: Option<Hosting>,
 }
 
@@ -187,7 +186,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Whether it holds this shard.
+    /// Whether this worker has a valid lease on `shard`.
     pub fn holds(&self, shard: Shard) -> bool {
         self.shared.leases.borrow().lease_of(shard).is_some()
     }

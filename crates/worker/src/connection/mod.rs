@@ -40,7 +40,7 @@ pub(crate) struct Barrier {
     _passed: oneshot::Sender<()>,
 }
 
-/// What the task that hears the link keeps of a connection.
+/// The router's handle to a connection's task.
 #[derive(Debug)]
 pub(crate) struct Connection {
     messages: mpsc::Sender<Inbound>,
@@ -54,14 +54,14 @@ enum Inbound {
     Oversized,
 }
 
-/// Bytes the socket took that the engine has not been told of.
+/// Bytes written to the socket but not yet reported to the engine.
 #[derive(Debug, Default)]
 struct PendingCredit {
     bytes: AtomicUsize,
     added: Notify,
 }
 
-/// A peer that proved itself.
+/// A peer whose handshake the front-end has verified.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AuthenticatedPeer {
     pub(crate) connection: ConnectionId,
@@ -71,7 +71,7 @@ pub(crate) struct AuthenticatedPeer {
 }
 
 impl Connection {
-    /// Starts a connection's task, which first has its peer join.
+    /// Starts the connection's task, which begins by joining the space.
     pub(crate) fn start(
         authenticated: AuthenticatedPeer,
         space_id: ContentId,
@@ -108,9 +108,9 @@ impl Connection {
         handle
     }
 
-    /// Takes a message; false where more wait than the window allows.
+    /// Returns false if the queue is full, which means that the link window was exceeded.
     pub(crate) fn try_enqueue(&self, bytes: Bytes) -> bool {
-        // A task that is gone closes its connection itself.
+        // A task that has ended closes its own connection.
         !matches!(
             self.messages.try_send(Inbound::Message(bytes)),
             Err(TrySendError::Full(_))
@@ -122,7 +122,7 @@ impl Connection {
         let _ = self.messages.try_send(Inbound::Oversized);
     }
 
-    /// The socket took so many bytes.
+    /// Records that `bytes` were written to the socket.
     pub(crate) fn add_credit(&self, bytes: usize) {
         self.credit.bytes.fetch_add(bytes, Ordering::AcqRel);
         self.credit.added.notify_one();

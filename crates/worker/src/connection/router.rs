@@ -38,7 +38,6 @@ pub(crate) enum RouterCommand {
 /// A finished task's space and receiver, which may contain a late join.
 type EndedTask = (ContentId, mpsc::Receiver<Input>);
 
-/// See the module's documentation.
 pub(crate) struct Router {
     shared: Arc<Shared>,
     to_front: LinkSender<ToFront>,
@@ -134,7 +133,7 @@ impl Router {
                     .is_none_or(|it| it.try_enqueue(bytes));
                 if !fits {
                     self.connections.remove(&connection);
-                    tracing::warn!("a front-end sent more than a connection's window holds");
+                    tracing::warn!("a front-end exceeded a connection's flow-control window");
                     let code = Close::InternalError.code();
                     self.send(ToFront::Close { connection, code });
                 }

@@ -178,7 +178,7 @@ impl Task {
         let outcome = tokio::spawn(async move { store.commit(&lease, &to_commit).await })
             .await
             .unwrap_or_else(|error| {
-                tracing::error!(panicked = error.is_panic(), "a commit did not end");
+                tracing::error!(panicked = error.is_panic(), "a commit task failed");
                 Err(StoreError::Unavailable("the commit panicked".to_owned()))
             });
         match outcome {
@@ -224,7 +224,7 @@ fn failure_of_batch(error: BatchError) -> StoreFailure {
     match error {
         BatchError::NotHeld => StoreFailure::Lost,
         BatchError::DoesNotFit(what) => {
-            tracing::error!(what, "a batch does not fit what is stored");
+            tracing::error!(what, "a batch conflicts with the stored state");
             StoreFailure::DoesNotFit
         }
     }

@@ -1,5 +1,4 @@
-//! A store whose every step is heard by the log and the metrics, so that who asks something of
-//! it need not say that it failed.
+//! Store middleware that reports every result to the monitor, so callers need not log errors.
 
 use std::sync::Arc;
 
@@ -7,7 +6,6 @@ use store::{Answer, Around, Step};
 
 use crate::database::StoreMonitor;
 
-/// Has the log hear every step.
 pub(crate) struct MonitorMiddleware(pub(crate) Arc<StoreMonitor>);
 
 impl Around for MonitorMiddleware {

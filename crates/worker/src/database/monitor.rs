@@ -28,7 +28,7 @@ pub(crate) fn timed_out() -> StoreError {
     )
 }
 
-/// Ordered so that the success of a step vouches for the steps before it, but not for the probe.
+/// Ordered so that a success vouches for the kinds before it, but not for the probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Operation {
     Store(StepKind),
@@ -93,7 +93,7 @@ impl StoreMonitor {
         })
     }
 
-    /// How often to call [`StoreLog::probe`].
+    /// How often to call [`StoreMonitor::probe`].
     pub(crate) fn probe_interval(&self) -> Duration {
         self.grace / 4
     }

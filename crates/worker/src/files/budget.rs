@@ -1,4 +1,4 @@
-//! Memory for files on their way to the bucket: one budget for the whole process.
+//! The process-wide memory budget for file uploads.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -6,23 +6,23 @@ use std::sync::Arc;
 use futures::FutureExt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-/// Room is counted in units of so many bytes.
+/// Bytes per semaphore permit.
 const UNIT: usize = 1 << 10;
 
-/// Room for parts of files. What finds none waits, in order, and with it the peer that is to
-/// be asked for them. Half of it is only for the first part of each space, so that slow devices in
-/// a few spaces don't stop the files of all others.
+/// Parts wait in FIFO order for memory before they are requested from a peer. Half of the budget is
+/// reserved for the first part of each space, so slow devices in a few spaces cannot block the
+/// rest.
 #[derive(Debug)]
 pub(crate) struct UploadBudget {
     units: Arc<Semaphore>,
     total_units: u32,
-    /// What parts may take that aren't the first of their space.
+    /// The half of the budget that additional parts may use.
     extra_units: Arc<Semaphore>,
-    /// How many wait for room.
+    /// The number of waiting reservations.
     waiting: watch::Sender<usize>,
 }
 
-/// By which one part of a space, at a time, is its first.
+/// Lets one part of a space at a time use the reserved half of the budget.
 #[derive(Clone, Debug)]
 pub(crate) struct FirstPartSlot(Arc<Semaphore>);
 
@@ -32,14 +32,14 @@ impl Default for FirstPartSlot {
     }
 }
 
-/// Room that was found, and is free again once this is dropped.
+/// Released on drop.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     _units: OwnedSemaphorePermit,
     _share: OwnedSemaphorePermit,
 }
 
-/// One who waits for room, for as long as this is there.
+/// Counts as a waiter until dropped.
 struct WaiterGuard<'a>(&'a watch::Sender<usize>);
 
 impl WaiterGuard<'_> {
@@ -66,7 +66,7 @@ impl UploadBudget {
         }
     }
 
-    /// Waits for room for so many bytes of a space's part, or for all there is.
+    /// Waits for `bytes` of memory, capped at the whole budget.
     pub(crate) async fn reserve(&self, bytes: usize, first: FirstPartSlot) -> Option<Reservation> {
         let units = u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX);
         let units = units.min(self.total_units);
@@ -91,7 +91,7 @@ impl UploadBudget {
         acquire.await
     }
 
-    /// Waits until somebody waits for room.
+    /// Resolves when any reservation is waiting.
     pub(crate) async fn contended(&self) {
         let _ = self
             .waiting
@@ -105,13 +105,13 @@ impl UploadBudget {
 mod tests {
     use super::*;
 
-    /// Finds room for the first part of a space.
+    /// Reserves memory for the first part of a new space.
     async fn reserve(budget: &UploadBudget, units: usize) -> Option<Reservation> {
         budget.reserve(units * UNIT, FirstPartSlot::default()).await
     }
 
     #[tokio::test]
-    async fn what_finds_no_room_waits_and_the_largest_gets_all_of_it() {
+    async fn reservations_wait_for_memory_and_are_capped_at_the_budget() {
         let budget = UploadBudget::new(10 * UNIT);
         let first = reserve(&budget, 6).await;
         let _second = reserve(&budget, 4).await;
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn room_is_wanted_while_somebody_waits_for_it() {
+    async fn the_budget_is_contended_while_a_reservation_waits() {
         let budget = UploadBudget::new(10 * UNIT);
         let _all = reserve(&budget, 10).await;
         assert!(budget.contended().now_or_never().is_none());
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_space_with_much_room_leaves_some_to_those_that_have_none() {
+    async fn one_space_cannot_exhaust_the_budget() {
         let budget = UploadBudget::new(10 * UNIT);
         let space = FirstPartSlot::default();
         let reserve_more = || Box::pin(budget.reserve(2 * UNIT, space.clone()));
@@ -146,7 +146,7 @@ mod tests {
         let mut one_more = reserve_more();
         assert!(one_more.as_mut().now_or_never().is_none());
         assert!(reserve(&budget, 4).now_or_never().flatten().is_some());
-        // Another of its parts is the first once that is done with.
+        // The waiting part takes over the first-part slot.
         drop(first);
         assert!(one_more.await.is_some());
     }

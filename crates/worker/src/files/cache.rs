@@ -1,4 +1,4 @@
-//! Small files in memory, which many devices ask for one after another once somebody added them.
+//! A cache of small files, which many devices request soon after they are added.
 
 use std::sync::Mutex;
 
@@ -12,29 +12,27 @@ use store::KeptFile;
 
 use crate::shared::Shared;
 
-/// A file of up to four chunks is read whole and remembered.
+/// Four chunks.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// What a remembered file takes beside its bytes.
+/// Bytes per entry in addition to the file.
 const ENTRY_OVERHEAD: usize = 256;
 
-/// Small files of all spaces, those asked for lately. Nobody gets one from here of which the
-/// space's store didn't say just now that the space has it.
+/// Shared by all spaces and never invalidated: callers must first check in the store that the space
+/// still has the file.
 #[derive(Debug)]
 pub(crate) struct FileCache(Mutex<Remembered<(ContentId, FileId), Bytes>>);
 
 impl FileCache {
-    /// Of at most so many bytes together.
     pub(crate) fn new(bytes: usize) -> FileCache {
         FileCache(Mutex::new(Remembered::new(bytes)))
     }
 
-    /// Whether a file of this size is read whole.
     pub(crate) fn is_cacheable(size: u64) -> bool {
         size <= MAX_FILE_BYTES
     }
 
-    /// Remembers a file that is whole and good.
+    /// The caller must have verified `bytes`.
     pub(crate) fn put(&self, space: ContentId, file: FileId, bytes: Bytes) {
         if let Ok(mut files) = self.0.lock() {
             let weight = bytes.len() + ENTRY_OVERHEAD;
@@ -47,10 +45,10 @@ impl FileCache {
     }
 }
 
-/// All bytes of a small file that a space has; `None` where the bucket hasn't them as they were.
+/// Reads a whole file through the cache. `None` if it is missing or corrupt in the bucket.
 ///
 /// # Errors
-/// The bucket's.
+/// If the bucket request fails.
 pub(super) async fn read_cached(
     shared: &Shared,
     space: ContentId,

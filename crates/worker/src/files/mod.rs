@@ -1,4 +1,4 @@
-//! Files between an engine and the bucket (05 §16.6).
+//! File transfer between an engine and the bucket (05 §16.6).
 
 mod budget;
 mod cache;

@@ -1,9 +1,7 @@
-//! Reading files from the bucket for a peer, as fast as its socket takes them.
+//! Streams files from the bucket to a peer, with backpressure from its socket.
 //!
-//! One request to the bucket brings all the chunks of one reply. What came of it
-//! becomes messages a few at a time, so that a slow peer costs little more than its place, and in
-//! turns, so that whoever asks for little doesn't wait for whoever asks for much, or from many
-//! sockets.
+//! One range request covers all chunks of a reply. Frames are encoded in small batches on the fair
+//! CPU pool, so a slow peer holds little memory and a large download does not delay a small one.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -20,16 +18,15 @@ use super::cache::{FileCache, read_cached};
 use crate::scheduling::{Submitter, cost_of_bytes};
 use crate::shared::Shared;
 
-/// Bytes made into messages at once.
+/// Bytes encoded per batch of frames.
 const BATCH_BYTES: usize = 4 * MAX_FILE_BYTES;
 
-/// How often a request is made that brings nothing more.
+/// Consecutive bucket requests without progress before the rest is reported missing.
 const MAX_ATTEMPTS: usize = 3;
 
 /// A `want-file` being answered from the bucket.
 pub(crate) struct FileReader {
     shared: Arc<Shared>,
-    /// For whom.
     from: Submitter,
     want: WantFile,
     state: State,
@@ -37,16 +34,16 @@ pub(crate) struct FileReader {
 }
 
 enum State {
-    /// It isn't known yet what is held.
+    /// The file has not been looked up yet.
     New,
-    /// The next byte of the file to send, the end, and what the bucket sends.
+    /// Sending the bytes `offset..end`.
     Chunks {
         file: KeptFile,
         offset: u64,
         end: u64,
         body: Option<BoxStream<'static, Result<Bytes, BucketError>>>,
         buffer: BytesMut,
-        /// What is to be sent, where the file is in memory. Shared with whoever else reads it.
+        /// The remaining bytes, if the file is in the cache.
         cached: Option<Bytes>,
     },
     Done,
@@ -63,7 +60,7 @@ impl FileReader {
         }
     }
 
-    /// The next messages of the answer, and what is missing once all was read.
+    /// The next frames of the reply. The last call also returns the missing parts.
     pub(crate) async fn next(&mut self) -> FileRead {
         if matches!(self.state, State::New) {
             let file = self
@@ -71,7 +68,7 @@ impl FileReader {
                 .store
                 .kept_file(&self.from.space, &self.want.file)
                 .await;
-            // What the store can't say now is missing now: it can be asked for again.
+            // A store error is reported as a missing file, which the peer can request again.
             let file = file.ok().flatten();
             let Some(file) = file else {
                 return self.missing_from(0);
@@ -96,7 +93,7 @@ impl FileReader {
             },
             None => match &self.state {
                 State::Chunks { offset, end, .. } => {
-                    // A chunk that broke off is missing; the last may be shorter than others.
+                    // A partly sent chunk is missing. The file's last chunk may be short.
                     let from = match offset == end {
                         true => offset.div_ceil(CHUNK),
                         false => offset / CHUNK,
@@ -108,7 +105,7 @@ impl FileReader {
         }
     }
 
-    /// Ends the answer: what was asked for from this chunk on is missing.
+    /// Ends the reply, reporting the requested parts from `chunk` onwards as missing.
     fn missing_from(&mut self, chunk: u32) -> FileRead {
         self.state = State::Done;
         let is_missing = |part: &Part| match part {
@@ -144,7 +141,7 @@ impl FileReader {
         }
     }
 
-    /// Some messages of the chunks; `None` once there are no more to be had.
+    /// `None` at the end of the range, or after a failure.
     async fn next_frames(&mut self) -> Option<Vec<FileFrame>> {
         loop {
             let State::Chunks {
@@ -209,7 +206,6 @@ impl FileReader {
         self.attempts_left > 0
     }
 
-    /// What the bucket answered; a failure is told to the operator and no one else.
     fn ok_or_log<T>(&self, result: Result<T, BucketError>) -> Option<T> {
         match result {
             Ok(value) => Some(value),
@@ -251,7 +247,7 @@ impl FileReader {
 }
 
 impl State {
-    /// What there is of the chunks that are asked for; of a small file, `bytes` are all of it.
+    /// Clamps `chunks` to the file's size. `bytes` is the whole file, if cached.
     fn of(file: KeptFile, chunks: &RangeInclusive<u32>, bytes: Option<Bytes>) -> State {
         let size = file.named.size;
         let count = chunk_count(size).unwrap_or(0);

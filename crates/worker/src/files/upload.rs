@@ -1,9 +1,8 @@
-//! Putting files in the bucket, a part at a time, as an engine has them put together.
+//! Uploads files to the bucket, one part at a time.
 //!
-//! What is noted in the store is in the bucket. So whoever goes on with a file, after a restart
-//! or on another worker, fetches no part again that was noted. And the store knows of a file
-//! before anything of it is put, under the store writer that it stays with: so nothing is left
-//! in the bucket that nobody deletes, wherever a worker is killed.
+//! A part is recorded in the store after it reaches the bucket, so any worker can resume an upload
+//! without fetching recorded parts again. The file and its store writer are recorded before the
+//! first byte is uploaded, so a crash leaves no object that garbage collection cannot find.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -23,11 +22,11 @@ use crate::files::FileCache;
 use crate::shared::Shared;
 use crate::system::{random_id, unix_seconds};
 
-/// The uploads of a space that are under way here, each begun once for all of its parts.
+/// A space's multipart uploads in progress, shared by the concurrent parts of each file.
 #[derive(Debug, Default)]
 pub(crate) struct Uploads(HashMap<NamedFile, Arc<Mutex<Option<Upload>>>>);
 
-/// Where the parts of a file go.
+/// Identifies a multipart upload.
 #[derive(Clone, Debug)]
 pub(crate) struct Upload {
     writer: [u8; 16],
@@ -35,24 +34,23 @@ pub(crate) struct Upload {
 }
 
 impl Uploads {
-    /// The upload of a file, to be begun by whoever comes first.
+    /// The slot for a file's upload. The first part to lock it starts the upload.
     pub(crate) fn of(&mut self, file: NamedFile) -> Arc<Mutex<Option<Upload>>> {
-        // Those nobody goes on with are forgotten: the store knows them. It would have to read every
-        // part's row for each part, so the last one stays.
+        // Evict other unused entries, which the store can reload. This file's entry stays, because
+        // reloading it for each part would read every part's row.
         self.0
             .retain(|named, upload| *named == file || Arc::strong_count(upload) > 1);
         Arc::clone(self.0.entry(file).or_default())
     }
 }
 
-/// Why something of a file could not be kept.
 #[derive(Debug, thiserror::Error)]
 enum UploadError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
     Bucket(#[from] BucketError),
-    #[error("there are no random bytes")]
+    #[error("the system's random number generator failed")]
     NoRandomness,
 }
 
@@ -65,17 +63,17 @@ impl From<FlushError> for UploadError {
     }
 }
 
-/// What is put in the bucket at once.
+/// One step of an upload.
 enum Put {
-    /// A file of one part.
+    /// A single-part file.
     Whole(Vec<Bytes>),
-    /// One of several.
+    /// One part of a multipart upload.
     Part(u32, Vec<Bytes>),
-    /// The file, of its parts.
+    /// The completion of a multipart upload.
     Complete,
 }
 
-/// A file on its way to the bucket.
+/// Uploads one file.
 pub(crate) struct Uploader {
     pub(crate) shared: Arc<Shared>,
     pub(crate) lease: Lease,
@@ -86,7 +84,7 @@ pub(crate) struct Uploader {
 }
 
 impl Uploader {
-    /// Puts a part, which is the whole of a file that has no other.
+    /// Uploads one part, or the whole file if it has only one.
     pub(crate) async fn upload_part(
         &self,
         index: u32,
@@ -106,7 +104,6 @@ impl Uploader {
         kept
     }
 
-    /// Makes a file whole of its parts.
     pub(crate) async fn complete(&self) -> Result<FileKept, StoreFailure> {
         self.put_with_retry(&Put::Complete).await
     }
@@ -143,7 +140,7 @@ impl Uploader {
         self.bucket().put_file(&location, pieces.to_vec()).await?;
         self.bucket().put_chunk_list(&location, &self.list).await?;
         let kept = self.mark_stored(writer).await?;
-        // Whoever hears of the version that names it asks for it next.
+        // Peers that receive the referencing version will request the file next.
         if kept == FileKept::Yes && FileCache::is_cacheable(self.file.size) {
             let bytes = pieces.concat().into();
             self.shared.file_cache.put(self.space, self.file.id, bytes);
@@ -168,7 +165,7 @@ impl Uploader {
         if recorded.await? {
             return Ok(FileKept::Yes);
         }
-        // Nobody wants the file any more, or it was begun anew meanwhile: the store knows.
+        // The file is unreferenced or its upload was restarted. Reload the state from the store.
         *self.upload.lock().await = None;
         Ok(FileKept::Gone)
     }
@@ -183,7 +180,7 @@ impl Uploader {
         else {
             return Ok(FileKept::NotWanted);
         };
-        // Vendors make an object of whatever parts they are told of.
+        // Providers assemble whichever parts they are given, even if some are missing.
         let count = self.file.size.div_ceil(FILE_PART);
         let Some(name) = upload.filter(|_| parts.len() as u64 == count) else {
             return Ok(FileKept::Gone);
@@ -200,13 +197,13 @@ impl Uploader {
         }
     }
 
-    /// The bucket knows nothing of an upload any more, so the parts noted of it are gone.
+    /// Discards the recorded parts of an upload that no longer exists in the bucket.
     async fn reset_multipart(&self, expired: &Upload) -> Result<FileKept, UploadError> {
         let mut upload = self.upload.lock().await;
         *upload = None;
         let store = self.store();
         let recorded = store.file_upload(&self.space, &self.file).await?;
-        // Whoever else found that out may have begun another.
+        // A concurrent part may already have started a new upload.
         if recorded.is_some_and(|recorded| recorded.upload.as_ref() == Some(&expired.name)) {
             let begun =
                 store.begin_file(&self.lease, &self.space, &self.file, expired.writer, None);
@@ -222,8 +219,7 @@ impl Uploader {
         Ok(outcome(kept.await?))
     }
 
-    /// The upload that the parts go to: the one that was begun before, or a new one. `None`
-    /// where nobody wants the file any more.
+    /// Resumes or starts the multipart upload. `None` if the file is no longer referenced.
     async fn ensure_multipart(&self) -> Result<Option<Upload>, UploadError> {
         let mut upload = self.upload.lock().await;
         if let Some(upload) = &*upload {
@@ -238,7 +234,7 @@ impl Uploader {
             return Ok(upload.clone());
         }
         let location = self.location(writer);
-        // Before the first part already: by it a restart knows the others.
+        // Written first, because resuming after a restart needs it to verify the remaining parts.
         self.bucket().put_chunk_list(&location, &self.list).await?;
         let name = self.bucket().begin_file(&location).await?;
         let store = self.store();
@@ -251,8 +247,8 @@ impl Uploader {
         Ok(upload.clone())
     }
 
-    /// Where the file is put, which is noted before anything of it is. It stays there whoever goes
-    /// on with it. `None` where nobody wants it any more.
+    /// Records the file's location before any upload. The location is kept across owners. `None` if
+    /// the file is no longer referenced.
     async fn ensure_recorded(&self) -> Result<Option<FileUpload>, UploadError> {
         let store = self.store();
         if let Some(recorded) = store.file_upload(&self.space, &self.file).await? {
@@ -306,7 +302,7 @@ mod tests {
     use minca_record::files::FileId;
 
     #[tokio::test]
-    async fn an_upload_is_known_from_part_to_part_until_another_file_comes() {
+    async fn an_unused_upload_stays_cached_until_another_file_starts() {
         let [file, other] = [1, 2].map(|number| NamedFile {
             id: FileId::from_bytes([number; 32]),
             size: 20 << 20,

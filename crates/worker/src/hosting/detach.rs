@@ -1,4 +1,4 @@
-//! Taking a carry space that its account closed from whoever has it (08 §10.4).
+//! Detaches a carry space that its account has closed (08 §10.4).
 
 use hosting::reasons::End;
 use hosting::subscription::Subscription;
@@ -8,10 +8,10 @@ use store::{StoreError, SubscriptionChange, Written};
 
 use super::HostingContext;
 
-/// Takes the carry space that `account` closed from these subscriptions, which stay paid.
+/// Detaches the carry space from `subscriptions`, which stay paid.
 ///
 /// # Errors
-/// The store's. It is closed still, and to be read again.
+/// If the store fails. The closing record stays pending and is retried.
 pub(super) async fn detach_closed(
     hosting: &HostingContext,
     carry_space: &ContentId,

@@ -1,9 +1,8 @@
-//! What a worker does for subscriptions (08 §10, §11): it reads the passes in the carry spaces of
-//! its shards, and so holds what they ask for; lets go the peers of spaces that aren't held as they
-//! were; and deletes what was given up long enough ago.
+//! The worker's part of subscription hosting (08 §10, §11): it applies the passes in its shards'
+//! carry spaces, tracks the hosting state of open spaces, and expires orphaned spaces.
 //!
-//! What is held the store says, in the same transaction as whatever changes it. So a crash leaves
-//! nothing half done: passes that weren't read are still noted as that.
+//! The store updates a space's hosting state in the same transaction as the change that causes it.
+//! After a crash, unapplied passes are still pending.
 
 mod detach;
 mod open_spaces;
@@ -32,15 +31,15 @@ pub(crate) use orphans::{expire_orphans, prune, spaces_to_prune};
 use passes::CarryLocks;
 pub(crate) use passes::PassReader;
 
-/// What a worker needs to hold spaces for subscriptions.
+/// The dependencies for hosting spaces on behalf of subscriptions.
 pub struct Hosting {
-    /// Where subscriptions are kept, and what is held for them: the worker's own database.
+    /// Must be the same database as the worker's space store.
     pub store: Arc<dyn HostingStore>,
-    /// What is asked of carry spaces, and what they may take.
+    /// Requirements and quotas for carry spaces.
     pub policy: Policy,
 }
 
-/// What the tasks of a worker have in common for subscriptions.
+/// The hosting state shared by a worker's tasks.
 pub(crate) struct HostingContext {
     store: Arc<dyn HostingStore>,
     policy: Policy,
@@ -64,7 +63,7 @@ impl HostingContext {
         }
     }
 
-    /// How many bytes a space may take beyond those it has; `None` for any.
+    /// The bytes that a space may still add; `None` if unlimited.
     pub(crate) async fn remaining_quota(
         &self,
         space: &ContentId,
@@ -96,7 +95,7 @@ impl HostingContext {
         }
     }
 
-    /// Takes a step of the store, of which the log hears like of all others.
+    /// Reports the result to the monitor, because the hosting store has no middleware.
     async fn monitored<T>(
         &self,
         kind: StepKind,
@@ -122,19 +121,19 @@ impl HostingContext {
     }
 }
 
-/// Whether a commit in a carry space may change what its passes ask for.
+/// Whether a commit in a carry space may change the effect of its passes.
 pub(crate) fn may_change_passes(batch: &Batch) -> bool {
     let is_relevant = |row: &VersionRow| {
         row.collection == PASSES || is_access_collection(&row.collection.as_str().into())
     };
-    // Of a body alone nobody knows here where it is.
+    // A filled-in body does not name its collection, so it may belong to a pass.
     !batch.fill.is_empty() || batch.keep.iter().any(is_relevant)
 }
 
-/// Applies the changed passes of a carry space, so that the spaces they name are served.
+/// Applies the pending passes of a carry space, so that the spaces they name are served.
 ///
 /// # Errors
-/// The store's. The remaining passes stay pending.
+/// If the store fails. The remaining passes stay pending.
 pub(crate) async fn apply_passes(
     shared: &Arc<Shared>,
     lease: Lease,

@@ -1,11 +1,11 @@
-//! Having deleted what was given up long enough ago (08 §16).
+//! Expires and prunes orphaned spaces after their retention period (08 §16).
 
 use minca_record::content_id::ContentId;
 use store::{Lease, StoreError, are_references_known};
 
 use super::HostingContext;
 
-/// The time by which it is told what is given up; `None` where nobody can tell yet what is asked for.
+/// The time to compare retention deadlines with; `None` while references may be incomplete.
 async fn expiry_cutoff(hosting: &HostingContext) -> Result<Option<u64>, StoreError> {
     let store = &hosting.store;
     let now = hosting.retention.read().await?.trusted();
@@ -13,11 +13,11 @@ async fn expiry_cutoff(hosting: &HostingContext) -> Result<Option<u64>, StoreErr
     Ok(are_known.then_some(now))
 }
 
-/// Begins to delete spaces of a shard that nobody asks for any more, at most `limit`, and says how
-/// many; `None` where nobody can tell yet what is asked for.
+/// Marks at most `limit` expired orphans of a shard for deletion and returns their number, or
+/// `None` while references may be incomplete.
 ///
 /// # Errors
-/// The store's.
+/// If the store fails.
 pub(crate) async fn expire_orphans(
     hosting: &HostingContext,
     lease: &Lease,
@@ -32,18 +32,18 @@ pub(crate) async fn expire_orphans(
     let mut count = 0;
     for space in &orphans {
         let begun = store.begin_deleting_given_up(lease, space, now);
-        // One that fails holds up no other, and is found again.
+        // A failure must not block the other spaces. The next scan retries it.
         let begun = hosting.write(begun).await;
         count += usize::from(begun.unwrap_or(false));
     }
     Ok(Some(count))
 }
 
-/// Spaces of a shard, at most `limit`, that are held for their `sys.*` alone and have others that nobody
-/// asks for any more.
+/// At most `limit` spaces of a shard that are hosted only for `sys.*` and still have expired
+/// application collections.
 ///
 /// # Errors
-/// The store's.
+/// If the store fails.
 pub(crate) async fn spaces_to_prune(
     hosting: &HostingContext,
     lease: &Lease,
@@ -57,10 +57,10 @@ pub(crate) async fn spaces_to_prune(
     hosting.read(found).await
 }
 
-/// Removes some of those others. True once there are none.
+/// Removes one batch of application records. Returns true when there is nothing more to do.
 ///
 /// # Errors
-/// The store's.
+/// If the store fails.
 pub(crate) async fn prune(
     hosting: &HostingContext,
     lease: &Lease,

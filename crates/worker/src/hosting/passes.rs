@@ -1,10 +1,10 @@
-//! Reading passes (08 §10.2): a space named in an account's carry space is hosted from then on.
+//! Applies passes (08 §10.2): a space named in an account's carry space becomes hosted.
 //!
-//! A commit notes the passes it wrote; with an access change it notes all that the carry space has,
-//! since any may be withdrawn by it, or count again. A note stays until it was followed.
+//! A commit marks the passes it writes as pending. An access change marks all passes of the carry
+//! space, because it may withdraw or reinstate any of them.
 //!
-//! A carry space applies its own notes when it opens and after each commit, before any peer learns of
-//! the commit ([`PassReader::apply_pending`]). The background task applies the rest: those left by a
+//! A carry space applies its pending passes when it opens and after each commit, before any peer
+//! learns of the commit ([`PassReader::apply_pending`]). A background job applies those left by a
 //! crash or added by an attach.
 
 use std::collections::HashMap;
@@ -25,7 +25,7 @@ use super::quota::QuotaTracker;
 use super::reader::{OpenedCarrySpace, PassRecord, Readers, readers};
 use crate::shared::Shared;
 
-/// Passes looked up at once, and bytes of their versions.
+/// Limits on the passes, and on the bytes of their versions, read per query.
 const PAGE_SIZE: usize = 256;
 const PAGE_BYTES: usize = 4 << 20;
 
@@ -58,16 +58,16 @@ pub(crate) struct PassReader {
     control: Control,
 }
 
-/// A carry space whose passes are being read.
+/// The state for applying one page of a carry space's passes.
 struct PageContext<'a> {
     lease: &'a Lease,
     carry_space: ContentId,
-    /// Those that have it attached.
+    /// The subscriptions that have the carry space attached.
     subscriptions: Vec<Subscription>,
     tracker: QuotaTracker,
 }
 
-/// Whether all that was noted was followed. What wasn't stays noted.
+/// Whether every pass was applied. The others stay pending.
 type IsDone = bool;
 
 impl PassReader {
@@ -79,10 +79,10 @@ impl PassReader {
         }
     }
 
-    /// Applies all changed passes of a carry space, stopping early at any whose version is missing.
+    /// Applies all pending passes of a carry space, stopping early at any whose version is missing.
     ///
     /// # Errors
-    /// The store's. The remaining passes stay pending.
+    /// If the store fails. The remaining passes stay pending.
     pub(super) async fn apply_pending(
         &self,
         lease: &Lease,
@@ -107,7 +107,7 @@ impl PassReader {
         if changed.is_empty() {
             return Ok(false);
         }
-        // After the notes: what they tell of is in it.
+        // Read after the pending passes, so that it includes the changes that marked them.
         let Some(opened) = self.shared.store.open(&carry_space).await? else {
             return Ok(false);
         };
@@ -141,7 +141,7 @@ impl PassReader {
         let carry_space = context.carry_space;
         let open = move || OpenedCarrySpace::open(carry_space, &opened, readers);
         let Ok(Some(mut opened)) = spawn_blocking(open).await else {
-            tracing::error!("a carry space can't be read, and so what it asks for isn't held");
+            tracing::error!("a carry space could not be opened; its passes are not applied");
             return Ok(false);
         };
         let mut is_done = true;
@@ -160,7 +160,7 @@ impl PassReader {
             };
             opened = back;
             let mut read = read.into_iter().peekable();
-            // Some may be gone, and the last may not have had room.
+            // Some versions may be missing, and the byte limit may have cut off the last ones.
             while let Some((pass, rest)) = remaining.split_first()
                 && read.peek().is_some()
             {
@@ -181,7 +181,6 @@ impl PassReader {
         Ok(is_done)
     }
 
-    /// Notes what a pass asks for.
     async fn apply_one(
         &self,
         context: &mut PageContext<'_>,
@@ -224,7 +223,7 @@ impl PassReader {
         self.hosting.write(written).await
     }
 
-    /// The account is done with this host.
+    /// Handles `carry:closed`: the account has left this host.
     async fn close(
         &self,
         context: &mut PageContext<'_>,
@@ -237,7 +236,7 @@ impl PassReader {
         self.write(context, closing, None).await
     }
 
-    /// What opens a carry space's records. `None` where that could not be made.
+    /// The readers that decrypt a carry space's records. `None` if building them panics.
     async fn readers(
         &self,
         cache: &mut ReaderCache,

@@ -1,4 +1,4 @@
-//! What a carry space has carried, and whether there is room for more (08 §17.1).
+//! Decides whether a carry space's quota admits another space (08 §17.1).
 
 use std::collections::HashMap;
 
@@ -9,11 +9,11 @@ use hosting::subscription::{Subscription, greatest_quota};
 use minca_record::content_id::ContentId;
 use store::RoomTaken;
 
-/// The spaces that a carry space's passes name, as passes are read one after the other.
+/// A carry space's usage, updated as its passes are applied.
 pub(super) struct QuotaTracker {
     quota: Option<u64>,
     usage: RoomTaken,
-    /// By the key of each one's pass.
+    /// Spaces by the record key of their pass.
     by_key: HashMap<String, ContentId>,
 }
 
@@ -33,15 +33,15 @@ impl QuotaTracker {
         }
     }
 
-    /// A pass names this space. Whether it waits for room; `None` where there are too many passes
-    /// for it to count.
+    /// Adds the space that a pass names. Returns whether it must wait for quota, or `None` if the
+    /// pass is ignored because there are too many.
     pub(super) fn add(&mut self, key: &str, space: ContentId) -> Option<bool> {
         if !self.by_key.contains_key(key) {
             if self.usage.passed.len() >= MAX_PASSES {
                 return None;
             }
             self.by_key.insert(key.to_owned(), space);
-            // What others have the host keep of it counts from the next time it is measured.
+            // Bytes already stored for other subscribers count from the next measurement.
             self.usage.passed.push(PassedSpace {
                 space,
                 bytes: 0,
@@ -58,7 +58,6 @@ impl QuotaTracker {
         Some(!is_carried)
     }
 
-    /// The pass at a key names nothing any more.
     pub(super) fn remove(&mut self, key: &str) {
         if let Some(space) = self.by_key.remove(key) {
             self.usage.passed.retain(|passed| passed.space != space);
@@ -95,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn the_greatest_quota_counts_and_none_is_greater_than_any() {
+    fn the_largest_quota_applies_including_unlimited() {
         let paid = Policy {
             quota: Some(100),
             ..Policy::paid()
@@ -114,13 +113,13 @@ mod tests {
     }
 
     #[test]
-    fn a_thousand_spaces_are_carried_and_others_wait_until_passes_are_too_many() {
+    fn spaces_beyond_a_thousand_wait_and_excess_passes_are_ignored() {
         let mut tracker = tracker(0, &[None], &Policy::free(None));
         for number in 0..1_000 {
             assert_eq!(add(&mut tracker, number), Some(false));
         }
         assert_eq!(add(&mut tracker, 1_000), Some(true));
-        // Written again it is what it was.
+        // Adding is idempotent.
         assert_eq!(add(&mut tracker, 0), Some(false));
         tracker.remove(&pass_key(&space(0)));
         assert_eq!(add(&mut tracker, 1_000), Some(false));

@@ -1,4 +1,4 @@
-//! What reads the records of a carry space that are for the host.
+//! Decrypts and interprets the carry-space records that are addressed to the host.
 
 use std::sync::Arc;
 
@@ -17,33 +17,32 @@ use crate::space::read_constitution;
 /// Keys to a carry space's records: one for each subscription that has it attached.
 pub(super) type Readers = Arc<[CarrySpace]>;
 
-/// Makes the readers of a carry space that is attached so. One whose invite isn't good by the rules
-/// of now has its passes read by nobody.
+/// Builds one reader per attachment, skipping invites that are no longer valid.
 pub(super) fn readers(attached: &[Carry]) -> Readers {
     let readers = attached.iter().filter_map(|carry| open_carry(carry).ok());
     readers.map(|invited| invited.reader).collect()
 }
 
-/// A carry space at one moment.
+/// A snapshot of a carry space's access state.
 pub(super) struct OpenedCarrySpace {
     judge: Judge,
     readers: Readers,
 }
 
-/// What a record of a carry space asks for.
+/// The meaning of a record in the passes collection.
 pub(super) enum PassRecord {
-    /// That a space be held.
+    /// A request to host a space.
     Pass(Box<Pass>),
-    /// That nothing be held for it any more, by this account.
+    /// This account has closed the carry space.
     Closed(Did),
     /// Unknown: the body cannot be opened or parsed. This is never evidence of deletion.
     Unreadable,
-    /// Nothing: the pass was deleted or withdrawn.
+    /// The pass was deleted or withdrawn.
     Removed,
 }
 
 impl OpenedCarrySpace {
-    /// Replays its history. `None` where what is stored of it can't be read.
+    /// Replays the access history. `None` if the stored data is invalid.
     pub(super) fn open(
         space: ContentId,
         opened: &OpenedSpace,
@@ -54,7 +53,7 @@ impl OpenedCarrySpace {
         Some(OpenedCarrySpace { judge, readers })
     }
 
-    /// Reads a record by its current version. One that was withdrawn says nothing.
+    /// Interprets the current version of a record.
     pub(super) fn read(&mut self, current: &StoredVersion) -> PassRecord {
         let Some((current, stands)) = self.judge.judge_stored(current) else {
             return PassRecord::Unreadable;

@@ -20,9 +20,8 @@ const MAX_FILES: usize = 10_000;
 /// Allowance for a due flush to complete.
 const FLUSH_MARGIN: Duration = Duration::from_secs(60);
 
-/// How far the bucket may be behind while all is well. What an earlier process left waits twice:
-/// for that process, and for this one to look for it. A dropped body has to be gone within a day
-/// (08 §14.4), which is twice what it waits for by default.
+/// The maximum healthy lag. Inherited work can wait twice: once in the previous owner and once
+/// here. A dropped body must be gone within a day (08 §14.4), twice the default compaction delay.
 fn bounds(config: &WorkerConfig) -> Behind {
     Behind {
         to_write: config
@@ -36,7 +35,7 @@ fn bounds(config: &WorkerConfig) -> Behind {
 
 pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
     let bounds = bounds(&shared.config);
-    // A host that was away for long begins over its bounds, and has as long to catch up.
+    // After long downtime the lag starts above its bounds, so allow time to catch up.
     let grace = bounds.to_write;
     let metrics = &shared.metrics;
     let lag = |label, bound| {
@@ -68,17 +67,17 @@ async fn report((shared, lags): (Arc<Shared>, Arc<Mutex<[Lag; 2]>>)) -> Result<(
     match to_write.observe(now, found.map(|behind| behind.to_write)) {
         Some(Alert::Late(behind)) => tracing::error!(
             seconds = behind.as_secs(),
-            "the bucket lacks what was stored long ago: without the database it would be lost"
+            "backups are overdue: some commits exist only in the database; check the bucket"
         ),
-        Some(Alert::CaughtUp) => tracing::info!("the bucket has what was stored long ago"),
+        Some(Alert::CaughtUp) => tracing::info!("backups have caught up"),
         None => {}
     }
     match to_rewrite.observe(now, found.map(|behind| behind.to_rewrite)) {
         Some(Alert::Late(behind)) => tracing::error!(
             seconds = behind.as_secs(),
-            "segments that were to be rewritten long ago are not: the bucket may hold bodies that were deleted"
+            "compaction is overdue: the bucket may still contain deleted bodies"
         ),
-        Some(Alert::CaughtUp) => tracing::info!("segments are rewritten in time again"),
+        Some(Alert::CaughtUp) => tracing::info!("compaction has caught up"),
         None => {}
     }
     result?;
@@ -92,12 +91,12 @@ fn whole_seconds(duration: Duration) -> i64 {
 /// A change to log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Alert {
-    /// It has been over its bound for long.
+    /// The lag has exceeded its bound for the whole grace period.
     Late(Duration),
     CaughtUp,
 }
 
-/// How far the bucket is behind with one thing.
+/// The lag of one kind of bucket operation.
 #[derive(Debug)]
 struct Lag {
     bound: Duration,
@@ -121,8 +120,7 @@ impl Lag {
         }
     }
 
-    /// Notes how far behind it is; `None` where the store doesn't say: then nothing is taken to
-    /// have been written since it did.
+    /// Records a reading. `None` means that the query failed, and no progress is assumed.
     fn observe(&mut self, now: Instant, found: Option<Duration>) -> Option<Alert> {
         let behind = found.unwrap_or_else(|| match self.last {
             Some((at, behind)) if !behind.is_zero() => behind + (now - at),
@@ -151,14 +149,14 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    /// One that may be 100 seconds behind, and more for 20.
+    /// A bound of 100 seconds and a grace period of 20.
     fn lag() -> Lag {
         let gauge = IntGauge::new("behind", "behind").unwrap();
         Lag::new(seconds(100), seconds(20), gauge)
     }
 
     #[test]
-    fn the_log_says_once_that_it_is_late_for_long_and_once_that_it_caught_up() {
+    fn sustained_lag_and_recovery_each_alert_once() {
         let start = Instant::now();
         let mut lag = lag();
         let mut observe = |at, behind| lag.observe(start + seconds(at), Some(seconds(behind)));
@@ -169,14 +167,14 @@ mod tests {
         assert_eq!(observe(500, 600), None);
         assert_eq!(observe(501, 100), Some(Alert::CaughtUp));
         assert_eq!(observe(502, 0), None);
-        // Each time is a time of its own.
+        // Each episode gets a new grace period.
         assert_eq!(observe(600, 101), None);
         assert_eq!(observe(619, 120), None);
         assert_eq!(observe(620, 121), Some(Alert::Late(seconds(121))));
     }
 
     #[test]
-    fn one_that_is_over_its_bound_for_a_moment_is_not_late() {
+    fn a_brief_spike_does_not_alert() {
         let start = Instant::now();
         let mut lag = lag();
         for moment in 0..10 {
@@ -187,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn it_grows_while_the_store_does_not_answer() {
+    fn lag_grows_while_the_store_is_unavailable() {
         let start = Instant::now();
         let mut lag = lag();
         assert_eq!(lag.observe(start, None), None);
@@ -197,7 +195,7 @@ mod tests {
         assert_eq!(lag.seconds.get(), 120);
         let late = lag.observe(start + seconds(50), None);
         assert_eq!(late, Some(Alert::Late(seconds(140))));
-        // Nothing waited when it was last seen.
+        // A lag of zero does not grow.
         lag.observe(start + seconds(60), Some(Duration::ZERO));
         lag.observe(start + seconds(600), None);
         assert_eq!(lag.seconds.get(), 0);

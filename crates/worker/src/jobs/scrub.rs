@@ -19,14 +19,13 @@ const PACE: Pace = Pace {
     rests: 19,
 };
 
-/// Memory that a proof takes for each version, about.
+/// Approximate memory that a scrub needs per version.
 const VERSION_BYTES: u64 = 200;
 
-/// The part of what spaces in use may take that a proof may take beside it.
+/// A scrub may use `space_memory` divided by this, in addition to that budget.
 const MEMORY_DIVISOR: u64 = 4;
 
-/// The outcome for a space whose files alone are proven, since its versions would take more memory than
-/// that.
+/// The outcome when only files were scrubbed, because the versions would not fit in memory.
 const TOO_LARGE: &str = "too_large";
 
 pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
@@ -116,7 +115,7 @@ async fn outcome(shared: &Shared, space: &ContentId) -> Result<&'static str, Flu
     if repaired > 0 {
         tracing::warn!(
             files = repaired,
-            "files were missing or damaged in the bucket, or not known: devices are asked for what is lacking"
+            "scrub found missing, damaged or unrecorded files; lost files will be fetched from devices"
         );
     }
     let differences = report.differences.len() as u64 - repaired;
@@ -129,7 +128,7 @@ async fn outcome(shared: &Shared, space: &ContentId) -> Result<&'static str, Flu
     }
     tracing::error!(
         differences,
-        "a space is damaged in the database or in the bucket: `holdfast verify` says how"
+        "a space is damaged in the database or in the bucket; run `holdfast verify` for details"
     );
     Ok("differs")
 }

@@ -14,7 +14,7 @@ pub(crate) async fn restore(shared: &Shared, space: ContentId) -> Result<(), Sto
     tracing::warn!("the bucket holds versions that the database lacks; restoring the space");
     let lease = shared.lease_for(&space).ok_or(StoreError::Fenced)?;
     schedule_restore(&*shared.store, &lease, &space).await?;
-    // Both orders fail only during shutdown.
+    // Both commands fail only during shutdown.
     let (done, closed) = oneshot::channel();
     let cause = DisconnectCause::RestoreNeeded;
     let _ = shared

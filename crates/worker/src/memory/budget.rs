@@ -1,55 +1,52 @@
-//! The memory that open spaces may take together, and who gives back first when it is short.
+//! The eviction policy for open spaces, without I/O or a clock.
 //!
-//! A space that nobody uses is closed, the one left longest first; then spaces in use give
-//! back what they can have again, the quietest first. Where that isn't enough, whoever wants
-//! another space opened waits in line, and those that are open take in less at a time.
-//! Nothing here waits, and there is no clock.
+//! Over the limit, idle spaces close first, then active spaces drop their caches, both in least
+//! recently used order. If that is not enough, new spaces wait in a FIFO queue and open spaces
+//! ingest smaller batches.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::hash::Hash;
 
 use engine::Millis;
 
-/// What a space is counted as from when it may be opened until it says what it takes.
+/// The assumed size of a space until its first report.
 pub(crate) const INITIAL_BYTES: usize = 256 << 10;
 
-/// Less than this isn't asked of a space in use.
+/// An active space is not asked to free less than this.
 const MIN_RECLAIM_BYTES: usize = 64 << 10;
 
-/// What an open space takes, as it last said.
+/// The memory that an open space last reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
     pub(crate) bytes: usize,
-    /// Of that, what it can give back and have again.
+    /// The part of `bytes` that can be dropped and reloaded.
     pub(crate) reclaimable: usize,
-    /// Nobody is connected and nothing is under way: it can be closed.
+    /// The space has no peers and no work in flight, so it can close.
     pub(crate) is_idle: bool,
-    /// When a peer last said something.
+    /// When a peer last joined or sent a message.
     pub(crate) last_active: Millis,
 }
 
-/// What is to be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action<K> {
-    /// This space has waited and may be opened now.
+    /// A waiting space may open.
     Open(K),
-    /// This one is to close, if it still can.
+    /// The space should close if it is still idle.
     Close(K),
-    /// This one is to give back what it can have again.
+    /// The space should free its reclaimable memory.
     Shrink(K),
-    /// From now on all are to take in less at a time, or no longer.
+    /// Backpressure on all spaces begins or ends.
     Exhausted(bool),
 }
 
-/// See the module's documentation.
 #[derive(Debug)]
 pub(crate) struct Budget<K> {
     limit: usize,
     open: HashMap<K, Entry>,
-    /// What all of them take, and what of that was asked back and hasn't come.
+    /// Total bytes in use. `reclaiming` of them have been requested back but not yet freed.
     usage: usize,
     reclaiming: usize,
-    /// Those that can be closed, and those with something to spare, unless they were asked.
+    /// Eviction candidates by last activity. A space with an outstanding request is in neither set.
     idle: BTreeSet<(Millis, K)>,
     shrinkable: BTreeSet<(Millis, K)>,
     waiters: VecDeque<K>,
@@ -63,7 +60,7 @@ struct Entry {
 }
 
 impl<K: Copy + Eq + Hash + Ord> Budget<K> {
-    /// One of so many bytes. A single space may take more.
+    /// `limit` is in bytes. A single space may exceed it.
     pub(crate) fn new(limit: usize) -> Budget<K> {
         Budget {
             limit,
@@ -77,22 +74,21 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         }
     }
 
-    /// What all open spaces take.
+    /// Total bytes of all open spaces.
     pub(crate) fn usage(&self) -> usize {
         self.usage
     }
 
-    /// How many wait to be opened.
     pub(crate) fn waiting(&self) -> usize {
         self.waiters.len()
     }
 
-    /// A space that isn't open is to be.
+    /// Queues a closed space for opening.
     pub(crate) fn request(&mut self, space: K) {
         self.waiters.push_back(space);
     }
 
-    /// An open space says what it takes. What was asked of it before, it has heard.
+    /// Updates a space's usage, which also answers any outstanding request to close or shrink.
     pub(crate) fn report(&mut self, space: K, usage: Usage) {
         if !self.open.contains_key(&space) {
             return;
@@ -101,13 +97,13 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         self.track(space, usage);
     }
 
-    /// A space is closed, or wants to be opened no longer.
+    /// Removes a space that has closed or stopped waiting.
     pub(crate) fn release(&mut self, space: K) {
         self.untrack(&space);
         self.waiters.retain(|waiting| *waiting != space);
     }
 
-    /// What is to be done next; asked until there is nothing.
+    /// The next action. After each change, call this until it returns `None`.
     pub(crate) fn next(&mut self) -> Option<Action<K>> {
         // A budget that is too small for any space still serves one.
         let fits = self.open.is_empty() || self.usage + INITIAL_BYTES <= self.limit;
@@ -135,7 +131,7 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
                 return Some(Action::Shrink(space));
             }
         }
-        // It isn't short again at once when it no longer is.
+        // Hysteresis, so that backpressure does not flap.
         let threshold = match self.is_exhausted {
             true => self.limit - self.limit / 16,
             false => self.limit,

@@ -1,5 +1,5 @@
-//! The memory of open spaces: their tasks say here what they take, and are told here to wait,
-//! to give back or to close. What is decided is [`Budget`]'s.
+//! The memory budget of open spaces. Their tasks report usage and are told to wait, shrink or
+//! close, as [`Budget`] decides.
 
 mod budget;
 
@@ -14,7 +14,7 @@ use crate::metrics::WorkerMetrics;
 pub(crate) use budget::Usage;
 use budget::{Action, Budget};
 
-/// What all open spaces of a worker take.
+/// Memory accounting for all open spaces of a worker.
 #[derive(Debug)]
 pub(crate) struct SpaceMemory {
     inner: Mutex<Inner>,
@@ -30,7 +30,7 @@ struct Inner {
     directives: HashMap<ContentId, watch::Sender<Directive>>,
 }
 
-/// What is asked of one space.
+/// The budget's latest instruction to one space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Directive {
     Wait,
@@ -39,19 +39,19 @@ enum Directive {
     Shrink,
 }
 
-/// What a space in use is told.
+/// A memory pressure signal for an open space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pressure {
-    /// Close, if nobody came meanwhile.
+    /// Close if still idle.
     Close,
-    /// Give back what can be had again.
+    /// Free reclaimable memory.
     Shrink,
-    /// There is no memory left for more, or there is again.
+    /// Backpressure begins or ends.
     Exhausted(bool),
 }
 
 impl SpaceMemory {
-    /// One of so many bytes.
+    /// `limit` is in bytes.
     pub(crate) fn new(limit: usize, metrics: &WorkerMetrics) -> SpaceMemory {
         metrics.memory_budget.set(gauge_value(limit));
         SpaceMemory {
@@ -66,8 +66,8 @@ impl SpaceMemory {
         }
     }
 
-    /// A share for a space that is to be opened: once [`Share::is_there`]. There is one of
-    /// a space at a time.
+    /// Requests memory to open a space; await [`MemoryShare::granted`] next. A space must have at
+    /// most one share at a time.
     pub(crate) fn share(self: &Arc<Self>, space: ContentId) -> MemoryShare {
         let (sender, directive) = watch::channel(Directive::Wait);
         let share = MemoryShare {
@@ -89,7 +89,7 @@ impl SpaceMemory {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells everybody what follows from a change.
+    /// Delivers the budget's pending actions and updates the gauges.
     fn dispatch(&self, mut inner: MutexGuard<'_, Inner>) {
         while let Some(action) = inner.budget.next() {
             let (space, directive) = match action {
@@ -114,7 +114,7 @@ fn gauge_value(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-/// One space's share. All of it is free again when this is dropped.
+/// One space's share of the budget, released on drop.
 #[derive(Debug)]
 pub(crate) struct MemoryShare {
     memory: Arc<SpaceMemory>,
@@ -122,21 +122,20 @@ pub(crate) struct MemoryShare {
     directive: watch::Receiver<Directive>,
     is_exhausted: watch::Receiver<bool>,
     reported: Usage,
-    /// It was asked for something and hasn't said what came of it.
     is_report_due: bool,
 }
 
 impl MemoryShare {
-    /// Waits until there is room to open the space.
+    /// Waits until the space may open.
     pub(crate) async fn granted(&mut self) {
-        // The sender is kept for as long as this is.
+        // Cannot fail: the sender lives as long as this share.
         let _ = self
             .directive
             .wait_for(|directive| *directive != Directive::Wait)
             .await;
     }
 
-    /// Waits until something is asked of the space.
+    /// Waits for the next signal.
     pub(crate) async fn pressure(&mut self) -> Pressure {
         loop {
             tokio::select! {
@@ -155,12 +154,12 @@ impl MemoryShare {
         }
     }
 
-    /// Whether the space was asked for something and hasn't said what came of it.
+    /// Whether the budget is waiting for a report in response to a signal.
     pub(crate) fn is_report_due(&self) -> bool {
         self.is_report_due
     }
 
-    /// Says what the space takes, where that is news.
+    /// Reports usage if a report is due or the usage has changed significantly.
     pub(crate) fn report(&mut self, usage: Usage) {
         if !self.is_report_due && !is_significant_change(&self.reported, &usage) {
             return;
@@ -172,7 +171,7 @@ impl MemoryShare {
         self.memory.dispatch(inner);
     }
 
-    /// Counts what the space did because it was told to: `closed` or `given-back`.
+    /// Counts a result of memory pressure: `closed`, `given-back` or `refused`.
     pub(crate) fn count_pressure(&self, outcome: &str) {
         self.memory
             .pressure_events
@@ -190,7 +189,7 @@ impl Drop for MemoryShare {
     }
 }
 
-/// Whether it differs by so much that it is worth everybody's lock.
+/// Filters out small changes, to limit contention on the budget's lock.
 fn is_significant_change(reported: &Usage, usage: &Usage) -> bool {
     const MIN_BYTES: usize = 1 << 10;
     const MIN_MILLIS: u64 = 1_000;

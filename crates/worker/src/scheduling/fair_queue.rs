@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use engine::{Lane, Party, PeerId, PeerTurns, Turns};
 use minca_record::content_id::ContentId;
 
-/// Who has something checked, and how urgent that is.
+/// The origin and priority of a queued item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Submitter {
     pub(crate) lane: Lane,
@@ -27,12 +27,12 @@ impl Submitter {
     }
 }
 
-/// Things that wait, each with its cost, in any unit; at least 1 is counted.
+/// Costs may be in any one unit. An item costs at least 1.
 #[derive(Debug)]
 pub(crate) struct FairQueue<T> {
     lanes: Turns<Lane>,
     spaces: BTreeMap<Lane, Turns<ContentId>>,
-    /// Only where something waits, as is `waiting`.
+    /// Neither this map nor `waiting` keeps empty entries.
     peers: HashMap<(Lane, ContentId), PeerTurns>,
     waiting: HashMap<Submitter, VecDeque<(T, u64)>>,
 }
@@ -49,7 +49,7 @@ impl<T> Default for FairQueue<T> {
 }
 
 impl<T> FairQueue<T> {
-    /// Puts something behind what the same submitter has here.
+    /// Items of one submitter keep their order.
     pub(crate) fn push(&mut self, from: Submitter, item: T, cost: u64) {
         let Submitter {
             lane,
@@ -76,7 +76,6 @@ impl<T> FairQueue<T> {
         }
     }
 
-    /// Takes out what is next.
     pub(crate) fn pop(&mut self) -> Option<T> {
         let lane = self.lanes.take_next()?;
         let spaces = self.spaces.get_mut(&lane)?;

@@ -27,10 +27,10 @@ pub(crate) struct LeaseManager {
 
 impl LeaseManager {
     /// Registers the worker as `id` and acquires those of its shards that are free. `leases` is the
-    /// sender of `shared.held`.
+    /// sender of `shared.leases`.
     ///
     /// # Errors
-    /// The store's.
+    /// If the store fails.
     pub(crate) async fn start(
         shared: Arc<Shared>,
         monitor: Arc<StoreMonitor>,

@@ -1,8 +1,7 @@
-//! Versions that come from the bucket beside those of peers: a task reads them there and hands them
-//! to the space's task, some at a time, so that peers' own never wait for more than these.
+//! Feeds versions from the bucket to a space's engine.
 //!
-//! First the space is read back, if it is lost, and from then on what other clients write there
-//! is pulled now and then.
+//! A subtask sends one batch at a time, so peers' versions wait for at most one batch. It first
+//! restores the space, if necessary, and then periodically pulls other writers' segments.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -20,51 +19,48 @@ use super::pull::pull;
 use super::restore::{RestoreScope, restore};
 use crate::shared::Shared;
 
-/// Versions taken in at once.
+/// Versions per batch.
 const BATCH_SIZE: usize = 1_000;
 
-/// What could not be read back is gone on with after so long, if somebody is here.
+/// The delay before a failed restore resumes, if the space is still open.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What the space's task hears of it.
+/// Progress reported to the space's task.
 #[derive(Debug)]
 pub(super) enum BucketEvent {
-    /// To be taken in; [`FromBucket::taken_in`] is to follow.
+    /// A batch to ingest. Call [`BucketReader::batch_ingested`] afterwards.
     Versions(Vec<Value>),
-    /// The space's access history is back: it is known who may read and write.
+    /// The access history is complete, so peers can be admitted.
     AccessRestored,
-    /// All of the space is back.
     Restored,
-    /// It can't be read back now, or not all of it.
     RestoreFailed,
 }
 
-/// What is read of a space, and how far that is.
+/// Schedules a space's restore and pulls.
 pub(super) struct BucketReader {
-    /// What is yet to be read back of it, if anything.
+    /// The scope at which the restore resumes; `None` if no restore is needed.
     unrestored: Option<RestoreScope>,
-    /// How often others' segments are looked for; `None` where nobody else writes to the bucket.
+    /// `None` if the host is the bucket's only writer.
     pull_interval: Option<Duration>,
-    /// When the next task is to begin.
+    /// When the next subtask starts.
     due: Instant,
     task: Option<ReaderTask>,
-    /// What was taken in last, and whom to tell once it is done with.
+    /// The ids of the batch being ingested, and its reply channel.
     pending_batch: Option<(Vec<ContentId>, oneshot::Sender<HashSet<ContentId>>)>,
 }
 
 struct ReaderTask {
-    /// One task: it may be amid a transaction when nobody looks here. It ends with this, and says
-    /// whether it did all it was to do.
+    /// One task, which returns whether it succeeded and is aborted on drop. It is spawned so that
+    /// its transactions never wait for the space to poll it.
     running: JoinSet<bool>,
     messages: mpsc::Receiver<TaskMessage>,
 }
 
-/// What the task says that reads.
 enum TaskMessage {
     Versions {
         versions: Vec<Value>,
         ids: Vec<ContentId>,
-        /// Told which copies were refused.
+        /// Receives the ids of the refused versions.
         done: oneshot::Sender<HashSet<ContentId>>,
     },
     AccessRestored,
@@ -81,19 +77,18 @@ impl BucketReader {
         }
     }
 
-    /// Whether there is more of the space in the bucket that is to be read back.
     pub(super) fn needs_restore(&self) -> bool {
         self.unrestored.is_some()
     }
 
-    /// Somebody comes: what failed is tried again at once.
+    /// Skips the retry delay of a failed restore.
     pub(super) fn retry_now(&mut self) {
         if self.needs_restore() {
             self.due = Instant::now();
         }
     }
 
-    /// Waits for what comes next. Not waited for any more, it goes on where it was the next time.
+    /// Cancel-safe.
     pub(super) async fn next(
         &mut self,
         shared: &Arc<Shared>,
@@ -143,8 +138,7 @@ impl BucketReader {
         }
     }
 
-    /// Each version taken in last is stored by now, waits for others, had no room to, or was
-    /// refused.
+    /// Resumes the subtask once each version of the batch is stored, waiting, dropped or refused.
     pub(super) fn batch_ingested(&mut self, was_refused: impl Fn(&ContentId) -> bool) {
         if let Some((ids, done)) = self.pending_batch.take() {
             let _ = done.send(ids.into_iter().filter(was_refused).collect());
@@ -175,7 +169,7 @@ impl ReaderTask {
     }
 }
 
-/// What the task has that reads, of which space.
+/// The subtask's handle to its space.
 pub(super) struct Feed {
     pub(super) shared: Arc<Shared>,
     pub(super) space: ContentId,
@@ -183,23 +177,22 @@ pub(super) struct Feed {
     to_space: mpsc::Sender<TaskMessage>,
 }
 
-/// What the store has of versions that came in a segment.
+/// The stored state of a segment's versions after ingestion.
 #[derive(Debug, Default)]
 pub(super) struct IngestOutcome {
-    /// They are held as they came.
+    /// Stored, and the segment's copy is a sufficient backup.
     pub(super) stored: Vec<ContentId>,
-    /// They came with a body that isn't kept.
+    /// Whole in the segment, but stored as a stub.
     pub(super) dropped: Vec<ContentId>,
-    /// They came without a body, and are held without one.
+    /// A stub in both the segment and the store.
     pub(super) stubs: Vec<ContentId>,
-    /// They aren't there.
     pub(super) missing: Vec<ContentId>,
 }
 
 impl Feed {
-    /// Has versions taken in, and says what the store has of them then. Of a copy that was refused
-    /// it may have the genuine one, which the segment doesn't hold: of these nothing is said.
-    /// `None` where the space's task ends.
+    /// Ingests versions and returns their stored state, or `None` if the space's task has ended.
+    /// Refused copies are omitted: the store may have a genuine version with the same id, which
+    /// this segment does not back up.
     pub(super) async fn ingest(
         &self,
         versions: Vec<Value>,
@@ -229,9 +222,8 @@ impl Feed {
         }
     }
 
-    /// Says that the space's access history is back.
     pub(super) async fn report_access_restored(&self) {
-        // Where the space's task ends, the next version says so.
+        // If the space's task has ended, the next batch detects it.
         let _ = self.to_space.send(TaskMessage::AccessRestored).await;
     }
 
@@ -263,8 +255,8 @@ impl Feed {
         Ok(())
     }
 
-    /// Notes a segment whose versions are all held. What a peer brought the body of since they were
-    /// looked up is written anew: the segment hasn't that.
+    /// Records a fully ingested segment. Stubs that a peer has filled in since the lookup are
+    /// flushed again, because the segment lacks their bodies.
     pub(super) async fn record_segment(
         &self,
         segment: &ListedSegment,

@@ -1,5 +1,4 @@
-//! What a space's engine asks for: checks in the pool, reads and commits in the store, files,
-//! messages over the link.
+//! Executes an engine's effects: verification, store reads, commits and link messages.
 
 use std::sync::Arc;
 
@@ -207,15 +206,15 @@ impl SpaceTask {
                 )
                 .await
             }
-            // Who was let in on the one before stays: a reader learns the new key here.
+            // Peers admitted with the old key stay connected, because they learn the new key here.
             Effect::ReadKey(read_key) => {
                 self.read_key = Some(read_key);
                 let open = &self.shared.open_spaces;
                 open.set_state(self.space, self.hosting_state());
             }
             Effect::Count(count) => self.metrics().count(count),
-            // The store may say so before the lease is known to be lost, or the space to be held no
-            // more: whoever dials again comes to the worker that has it now, or is told.
+            // The store can report a lost lease or an unhosted space before this worker notices.
+            // Peers redial, and either reach the new owner or are refused.
             Effect::Abandon => {
                 self.disconnect_all(Close::TryAgainLater.code()).await;
                 return Next::End;

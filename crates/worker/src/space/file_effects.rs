@@ -1,4 +1,4 @@
-//! What a space's engine asks for of files: room in memory, the store, the bucket.
+//! Executes an engine's file effects: memory reservations, uploads and downloads.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use crate::files::{FileReader, FirstPartSlot, Reservation, Uploader, Uploads};
 use crate::scheduling::Submitter;
 use crate::shared::Shared;
 
-/// What a space has under way with files.
+/// A space's file transfers in progress.
 #[derive(Default)]
 pub(super) struct FileEffects {
-    /// Room that was found for parts, until they are kept.
+    /// Held until each part is uploaded.
     reservations: Arc<std::sync::Mutex<HashMap<JobId, Reservation>>>,
     first_part: FirstPartSlot,
     uploads: Uploads,
@@ -26,7 +26,7 @@ pub(super) struct FileEffects {
 }
 
 impl FileEffects {
-    /// Carries out what the engine asks for; gives what comes of it, if anything does.
+    /// Returns the future of the resulting event, if the effect has one.
     pub(super) fn execute(
         &mut self,
         shared: &Arc<Shared>,
@@ -41,7 +41,7 @@ impl FileEffects {
                     .files_to_fetch(&space, after.as_ref(), most)
                     .await;
                 let quota = match (&files, &shared.hosting) {
-                    // Of the pages after the first each has some in line.
+                    // Even an empty later page needs the quota, for the files already queued.
                     (Ok(files), Some(hosting)) if after.is_some() || !files.files.is_empty() => {
                         hosting.remaining_quota(&space).await
                     }

@@ -230,7 +230,6 @@ pub(crate) struct Opened {
     pub(crate) waiting: Vec<WaitingRow>,
     /// The key that readers of a private space must prove.
     pub(crate) read_key: Option<Did>,
-    /// Whether the space needs a restore.
     pub(crate) needs_restore: bool,
     /// Whether files remain to be fetched.
     pub(crate) wants_files: bool,
@@ -251,7 +250,7 @@ async fn open(shared: &Arc<Shared>, space: ContentId, lease: Lease) -> Result<Op
         apply_passes(shared, lease, space).await?;
     }
     let constitution = read_constitution(space, &opened.constitution).ok_or_else(|| {
-        tracing::error!("a space's stored constitution does not check out");
+        tracing::error!("a space's stored constitution is invalid");
         Close::CouldNotOpen
     })?;
     // Replaying a long history would block the runtime.
@@ -276,7 +275,7 @@ async fn open(shared: &Arc<Shared>, space: ContentId, lease: Lease) -> Result<Op
     })
 }
 
-/// The constitution as it is stored: without its id, which is the space's.
+/// Parses a stored constitution, which omits its id because that equals the space's.
 pub(crate) fn read_constitution(space: ContentId, canonical: &[u8]) -> Option<Constitution> {
     let Ok(Value::Object(mut object)) = json::read(canonical, json::MESSAGE_DEPTH) else {
         return None;

@@ -1,10 +1,8 @@
-//! The task of one open space: it drives an engine.
+//! The task that drives one open space's engine.
 //!
-//! It hears its peers over a bounded channel, hands the engine one event after
-//! the other, and carries out what comes of it: checks in the pool, reads and
-//! commits in the store, messages over the link. Whatever is under way is a
-//! future polled here, so that nothing outlives the task and nothing is queued
-//! without a bound.
+//! It receives peers' input over a bounded channel, feeds the engine one event at a time, and
+//! executes the resulting effects. Work in flight is polled by this task, so ending the task drops
+//! it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -44,65 +42,66 @@ pub(crate) use loader::{open_and_run, read_constitution};
 use sockets::{Admission, Sockets};
 use stall::StallGauge;
 
-/// What may wait for a space's task. Beyond it a connection's task waits, and
-/// with it that connection's socket.
+/// When the queue is full, connections wait, which applies backpressure to their sockets.
 const QUEUE_CAPACITY: usize = 64;
 
-/// What a space's task takes in memory, and the worker's part of a connection.
+/// Estimated memory overhead of a space's task and of each connection.
 const TASK_BYTES: usize = 16 << 10;
 const CONNECTION_BYTES: usize = 4 << 10;
 
-/// What an event counts towards the task's turn at least: as bytes that came.
+/// The minimum cost of an event for cooperative yielding, in bytes.
 const MIN_EVENT_WEIGHT: usize = 4 << 10;
 
-/// Milliseconds after which a space in use says anew what it takes.
+/// How often an active space reports its memory usage.
 const REPORT_INTERVAL: Millis = 100;
 
 /// How long a space may take to finish its work in flight before it closes.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a space's task is told.
+/// A message to a space's task.
 #[derive(Debug)]
 pub(crate) enum Input {
-    /// A peer proved itself on this read key (`None` in a public space).
     Join(AuthenticatedPeer),
-    /// It said this; `bytes` is its length.
+    /// `bytes` is the message's length on the wire.
     Message {
         connection: ConnectionId,
         message: PeerMessage,
         bytes: usize,
     },
-    /// To be dropped once its earlier messages are handled.
+    /// Dropped once the connection's earlier messages are handled.
     Barrier(ConnectionId, Barrier),
-    /// Its socket took so many bytes.
+    /// `bytes` were written to the socket.
     Credit {
         connection: ConnectionId,
         bytes: usize,
     },
-    /// Its socket is gone.
-    Leave { connection: ConnectionId },
-    /// Nobody comes, but the space is to be read back from the bucket if it is lost; told
-    /// when that is done.
-    Restore { done: oneshot::Sender<()> },
-    /// The space's row changed: these are let go.
+    /// The socket closed.
+    Leave {
+        connection: ConnectionId,
+    },
+    /// Restores the space if it needs it. `done` is dropped on failure.
+    Restore {
+        done: oneshot::Sender<()>,
+    },
+    /// Disconnects all peers and closes the space, if `cause` makes the task's state stale.
     Disconnect {
         cause: DisconnectCause,
         done: oneshot::Sender<()>,
     },
 }
 
-/// Whom a change of a space's row lets go.
+/// A change to a space's database row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DisconnectCause {
-    /// There is more of it in the bucket, to be read first.
+    /// The bucket has versions that must be restored first.
     RestoreNeeded,
-    /// This is the read key now; who was let in on another goes.
+    /// The current read key.
     ReadKey(Option<Did>),
-    /// It is held so now, or no more.
+    /// The current state; `None` if the space is no longer hosted.
     HostingState(Option<HeldAs>),
 }
 
-/// What handling an event counts towards the task's turn, in bytes.
+/// The cost of an event for cooperative yielding, in bytes.
 fn weight_of(event: &Event) -> usize {
     match event {
         Event::Message { bytes, .. } => MIN_EVENT_WEIGHT.max(*bytes),
@@ -120,7 +119,6 @@ fn weight_of(event: &Event) -> usize {
     }
 }
 
-/// Opens a space's task's channel.
 pub(crate) fn channel() -> (mpsc::Sender<Input>, mpsc::Receiver<Input>) {
     mpsc::channel(QUEUE_CAPACITY)
 }
@@ -129,11 +127,9 @@ pub(crate) fn channel() -> (mpsc::Sender<Input>, mpsc::Receiver<Input>) {
 pub(crate) struct SpaceTask {
     shared: Arc<Shared>,
     space: ContentId,
-    /// The read key peers of a private space must have been let in on.
+    /// The key that a joining peer of a private space must have proved.
     read_key: Option<Did>,
-    /// What is taken in of it, as the store said.
     terms: Terms,
-    /// What it is written under.
     lease: Lease,
     guard: ShardGuard,
     engine: Engine,
@@ -145,22 +141,21 @@ pub(crate) struct SpaceTask {
     sockets: Sockets,
     idle_since: Option<Instant>,
     bucket_reader: BucketReader,
-    /// Told when the space is back from the bucket; dropped where that failed.
+    /// Notified when the restore succeeds, and dropped if it fails.
     restore_waiters: Vec<oneshot::Sender<()>>,
     barriers: Vec<(PeerId, Barrier)>,
     file_effects: FileEffects,
     stall: StallGauge,
-    /// When a peer last came or said something.
+    /// When a peer last joined or sent a message.
     last_active: Millis,
     memory: MemoryShare,
-    /// When it last said what it takes, and whether something happened since.
+    /// When memory usage was last reported.
     reported_at: Millis,
     is_report_stale: bool,
 }
 
 impl SpaceTask {
-    /// Boxed: what runs it would take its size several times otherwise, once for each place that it
-    /// is moved through.
+    /// Boxed, because each future that the task is moved through would otherwise reserve its size.
     pub(crate) fn new(
         shared: Arc<Shared>,
         space: ContentId,
@@ -222,8 +217,8 @@ impl SpaceTask {
         })
     }
 
-    /// Runs until nobody needs the space, or it is stopped. The receiver comes
-    /// back so that a peer that came in the last moment is not lost.
+    /// Runs until the space is idle or must close. Returns the receiver, which may contain a late
+    /// join.
     pub(crate) async fn run(
         mut self: Box<Self>,
         mut joining: VecDeque<Input>,
@@ -245,8 +240,7 @@ impl SpaceTask {
             self.barriers
                 .retain(|(peer, _)| self.engine.has_pending_messages(*peer));
             let wake = self.wake_at();
-            // However much comes, what is due is not put off; and what is still due
-            // after that does not keep out what comes.
+            // Alternate between due timers and other events, so that neither starves.
             let is_due = wake.is_some_and(|at| at <= Instant::now());
             let event = if let Some(first) = joining.pop_front() {
                 self.event_of(first).await
@@ -333,7 +327,7 @@ impl SpaceTask {
         }
     }
 
-    /// With what everybody is closed where the space's row changed so, if they are.
+    /// The close code for all peers, or `None` if the task already reflects the change.
     fn close_reason(&self, cause: DisconnectCause) -> Option<Close> {
         match cause {
             DisconnectCause::HostingState(None) => Some(Close::NotAReader),
@@ -374,7 +368,7 @@ impl SpaceTask {
         Next::Continue
     }
 
-    /// When there is something to do without anything having come.
+    /// The earliest timer deadline.
     fn wake_at(&self) -> Option<Instant> {
         let engine = self
             .engine
@@ -397,7 +391,7 @@ impl SpaceTask {
                 .is_some_and(|since| since.elapsed() >= idle_timeout)
     }
 
-    /// What an input is to the engine; the link is told here who is in.
+    /// Handles an input and returns its engine event, if any.
     async fn event_of(&mut self, input: Input) -> Option<Event> {
         if matches!(input, Input::Join(_) | Input::Message { .. }) {
             self.last_active = self.shared.now();
@@ -441,8 +435,8 @@ impl SpaceTask {
         }
     }
 
-    /// Admits a peer (04 §5.3 steps 7–9): the older socket of its DID goes, the
-    /// welcome is released, and it is a peer, in one step.
+    /// Admits or refuses a peer (04 §5.3 steps 7–9). No other input is handled between closing the
+    /// socket it displaces, releasing its welcome and adding it to the engine.
     async fn join(&mut self, authenticated: AuthenticatedPeer) -> Option<Event> {
         let AuthenticatedPeer {
             connection,
@@ -533,7 +527,6 @@ impl SpaceTask {
         current.is_some_and(|guard| guard.lease() == self.lease)
     }
 
-    /// Whether nobody needs the space now.
     fn is_idle(&self) -> bool {
         self.engine.is_idle() && !self.bucket_reader.needs_restore()
     }
@@ -561,7 +554,6 @@ impl SpaceTask {
     }
 }
 
-/// Whether the task goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
     Continue,
@@ -576,13 +568,13 @@ fn connection_of(peer: PeerId) -> ConnectionId {
     ConnectionId(peer.0)
 }
 
-/// Sleeps until then; without a time, for ever (an hour at a time).
+/// Without a deadline, sleeps for an hour.
 async fn sleep_until(at: Option<Instant>) {
     const FAR: Duration = Duration::from_secs(3_600);
     tokio::time::sleep_until(at.unwrap_or_else(|| Instant::now() + FAR)).await;
 }
 
-/// Says something to the front-end. One that is gone is noticed where it is heard.
+/// Ignores a closed link, which the router detects.
 async fn send(to_front: &LinkSender<ToFront>, message: ToFront) {
     let _ = to_front.send(message).await;
 }

@@ -1,9 +1,8 @@
-//! Taking in what other clients write to the bucket, as in a folder they share, while a space is
-//! in use (05 §14.5, §16.4 "Pull").
+//! Ingests the segments that other clients write to a shared bucket while a space is open (05
+//! §14.5, §16.4 "Pull").
 //!
-//! A segment of a store writer that isn't the host's own is read once; its versions go through
-//! the engine like a peer's, and on to peers. It is read again later where some of them wait for
-//! others. Nothing that another client wrote is ever changed or deleted.
+//! Their versions are judged and relayed like a peer's. A segment is read again only if some of its
+//! versions were not stored. Other writers' objects are never changed or deleted.
 
 use std::collections::HashSet;
 
@@ -14,17 +13,17 @@ use store::SegmentKey;
 use super::bucket_reader::Feed;
 use super::restore::sort_by_write_time;
 
-/// No larger segment of another's is read: as much as a peer may say in one message.
+/// Larger segments are skipped. Equals the limit on a peer's message.
 const MAX_SEGMENT_BYTES: u64 = 16 << 20;
 
-/// Has all taken in that others wrote since the last time. False where some of it could not be.
+/// Ingests all new segments of other writers. Returns false after a store or bucket error.
 pub(super) async fn pull(feed: &Feed) -> bool {
     match pull_all(feed).await {
         Ok(()) => true,
-        // The store's failures are said elsewhere; and all is tried again later.
+        // The monitor logs store errors, and the next pull retries.
         Err(FlushError::Store(_)) => false,
         Err(FlushError::Bucket(error)) => {
-            tracing::warn!(%error, "what others wrote of a space could not be read from the bucket");
+            tracing::warn!(%error, "other writers' segments could not be pulled from the bucket");
             false
         }
     }
@@ -32,7 +31,7 @@ pub(super) async fn pull(feed: &Feed) -> bool {
 
 async fn pull_all(feed: &Feed) -> Result<(), FlushError> {
     let Feed { shared, space, .. } = feed;
-    // In this order: a store writer of the host's own has its mark before its first segment.
+    // List first: the host marks its own store writers before they write a segment.
     let mut listed = shared.bucket.list_segments(space).await?;
     let own = own_writers(&*shared.store, &shared.bucket, space, 0).await?;
     listed.retain(|segment| !own.contains_key(&segment.writer));
@@ -46,7 +45,7 @@ async fn pull_all(feed: &Feed) -> Result<(), FlushError> {
             .await?;
         shared.queues.flush.committed(*space, 0);
     }
-    // A store writer has one segment under a counter. If not, its first to be read is that one.
+    // If a writer reused a counter, the first segment read under it wins.
     known.retain(|segment| present.contains(segment));
     let mut known: HashSet<_> = known.iter().map(|it| (it.writer, it.counter)).collect();
     sort_by_write_time(&mut listed);
@@ -64,7 +63,7 @@ async fn pull_all(feed: &Feed) -> Result<(), FlushError> {
     Ok(())
 }
 
-/// Takes a segment in; says how that went.
+/// Ingests a segment and returns the metric's `outcome` label.
 async fn pull_segment(feed: &Feed, segment: &ListedSegment) -> Result<&'static str, FlushError> {
     let Feed { shared, space, .. } = feed;
     if segment.bytes > MAX_SEGMENT_BYTES {
@@ -75,7 +74,7 @@ async fn pull_segment(feed: &Feed, segment: &ListedSegment) -> Result<&'static s
         .get_segment(space, &segment.writer, &segment.name);
     let bytes = match read.await {
         Ok(bytes) => bytes,
-        // Half written or half delivered, or compacted by whoever wrote it.
+        // Partly written or synced, or since compacted by its writer.
         Err(BucketError::BadSegment | BucketError::NotFound) => return Ok("damaged"),
         Err(error) => return Err(error.into()),
     };

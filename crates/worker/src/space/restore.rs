@@ -1,13 +1,11 @@
-//! Reading a space back from the bucket after the database was lost (05 §16.4, 08 §15).
+//! Restores a space from the bucket after database loss (05 §16.4, 08 §15).
 //!
-//! Whatever a segment holds is judged like what a peer sends, by the same engine: first who may
-//! read and write, then what they wrote. Segments are read in passes, as versions follow others
-//! that may be in a later one, until a pass brings nothing more. One whose versions are all held is
-//! noted as known, and never read again. Files are found by one listing, and their bytes checked when
-//! the space is proven, which is due then.
+//! The engine judges restored versions like a peer's: the access history first, then the rest. A
+//! version may depend on one in a later segment, so segments are reread until a round makes no
+//! progress. Fully ingested segments are recorded and not read again. Files are adopted from one
+//! listing and verified by the scrub that follows.
 //!
-//! Nobody is let in before the access history is back. From then on peers come and go while the rest
-//! is read beside them.
+//! Peers are admitted once the access history is restored, while the rest continues.
 
 use std::collections::{HashSet, VecDeque};
 use std::pin::pin;
@@ -30,36 +28,34 @@ use crate::connection::AuthenticatedPeer;
 use crate::scheduling::{Submitter, cost_of_bytes};
 use crate::system::unix_seconds;
 
-/// Whoever wants in while the access history takes longer is told to dial again (08 §15).
+/// If restoring the access history takes longer, joining peers are told to redial (08 §15).
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The bucket is listed so often where a listing has segments that are gone.
+/// Limits how often the bucket is listed when listed segments turn out to be missing.
 const MAX_LISTINGS: usize = 5;
 
-/// How long it is before a space that waits for its store sees that the host stops, and before an old
-/// listing is asked for anew. Most spaces are back whole within that: who comes to one waits for it,
-/// and has nothing to send that is on its way from the bucket.
+/// The interval for checking shutdown and for listing again. Peers also wait this long for the full
+/// restore, which usually suffices and saves them from resending versions that the bucket has.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Segments read at once while nobody can be let in: at a vendor each takes its time, however
-/// short it is …
+/// Hides per-request latency while peers wait for the access history.
 const MAX_CONCURRENT_READS: usize = 8;
-/// … where none is longer than this.
+/// Bounds memory: reads are concurrent only if no segment is larger.
 const SMALL_SEGMENT_BYTES: u64 = 4 << 20;
 
-/// What is read of segments.
+/// Which of a segment's versions to restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RestoreScope {
-    /// Access changes: who may read and write.
+    /// Only the access history.
     Access,
     All,
 }
 
-/// Segments that were listed and whose versions nobody has.
+/// Counts of listed segments that could not be read.
 #[derive(Debug, Default)]
 struct Faults {
     missing: u64,
-    /// They are not what their name says.
+    /// The content does not match the name, or cannot be parsed.
     damaged: u64,
 }
 
@@ -69,7 +65,7 @@ enum RestoreError {
     Bucket(#[from] BucketError),
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("the space's task is to end")]
+    #[error("the space's task has ended")]
     Cancelled,
 }
 
@@ -82,15 +78,15 @@ impl From<FlushError> for RestoreError {
     }
 }
 
-/// Reads back what a space lacks: all of it, or all but its access history. False where that
-/// failed; it is gone on with where it was.
+/// Restores a space, beginning with the scope `unrestored`. Returns false on failure; a later call
+/// resumes.
 pub(super) async fn restore(feed: &Feed, unrestored: RestoreScope) -> bool {
     match try_restore(feed, unrestored).await {
         Ok(()) => true,
         Err(error) => {
-            // The store's failures are said elsewhere.
+            // The monitor logs store errors.
             if let RestoreError::Bucket(error) = &error {
-                tracing::error!(%error, "a space could not be read back from the bucket");
+                tracing::error!(%error, "a space could not be restored from the bucket");
             }
             false
         }
@@ -101,7 +97,7 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
     let mut segments = Segments::list(feed).await?;
     if unrestored == RestoreScope::Access {
         let Faults { missing, damaged } = segments.read(RestoreScope::Access).await?;
-        // What could not be read may say who was removed, and may be there when it is tried again.
+        // An unreadable segment may remove a member, and may be readable on the next attempt.
         if missing + damaged == 0 {
             feed.report_access_restored().await;
         }
@@ -112,7 +108,7 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
     if lost > 0 {
         tracing::error!(
             segments = lost,
-            "segments are gone or damaged; devices may still have what was in them"
+            "segments are missing or damaged; devices may still have their versions"
         );
         shared.metrics.segments_lost.inc_by(lost);
     }
@@ -120,23 +116,23 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
     forget_missing_segments(store, &shared.bucket, &feed.lease, space, segments.unlisted).await?;
     adopt_files(store, &shared.bucket, &feed.lease, space, now).await?;
     store.mark_restored(&feed.lease, space).await?;
-    // Versions that no segment holds as they are stored now, if any.
+    // Flush any stored versions that no recorded segment covers.
     shared.queues.flush.committed(*space, 0);
     Ok(())
 }
 
-/// The segments that are yet to be read.
+/// The segments that remain to be restored.
 struct Segments<'a> {
     feed: &'a Feed,
     pending: Vec<ListedSegment>,
-    /// Where some are known.
+    /// The writer and counter of each recorded segment.
     known: HashSet<([u8; 16], u64)>,
     /// Recorded but not listed, for example because they were compacted after a database backup.
     unlisted: HashSet<SegmentKey>,
 }
 
 impl<'a> Segments<'a> {
-    /// Those that the bucket lists and that aren't known.
+    /// Lists the bucket's unrecorded segments.
     async fn list(feed: &'a Feed) -> Result<Segments<'a>, RestoreError> {
         let mut pending = feed.shared.bucket.list_segments(&feed.space).await?;
         let known = feed.shared.store.segment_keys(&feed.space).await?;
@@ -151,8 +147,8 @@ impl<'a> Segments<'a> {
         })
     }
 
-    /// Has a part of what they hold taken in. Where some are gone, whoever deleted them wrote their
-    /// versions into others first, which the listing may not have had: it is made anew.
+    /// Ingests the versions in `scope`. Lists again if a segment is missing: compaction has moved
+    /// its versions to a segment that the listing may predate.
     async fn read(&mut self, scope: RestoreScope) -> Result<Faults, RestoreError> {
         let mut listings = 1;
         loop {
@@ -177,7 +173,7 @@ impl<'a> Segments<'a> {
             RestoreScope::Access if are_small => MAX_CONCURRENT_READS,
             RestoreScope::Access | RestoreScope::All => 1,
         };
-        // With how many of its versions were held after the last pass.
+        // Each segment with the number of its versions stored after the previous round.
         let pending = std::mem::take(&mut self.pending).into_iter();
         let mut incomplete: Vec<(ListedSegment, usize)> = pending.map(|it| (it, 0)).collect();
         let mut faults = Faults::default();
@@ -229,10 +225,9 @@ impl<'a> Segments<'a> {
         }
     }
 
-    /// Notes a segment whose versions are all held. Any other stays in the bucket as it is, unknown,
-    /// for a time when more of it can be taken in; what is held of it is written anew. So is what is
-    /// in one that stands under the counter of another, as where a host could not note what it had
-    /// written.
+    /// Records a fully ingested segment, unless another has the same writer and counter, as after a
+    /// flush that failed to record its upload. An unrecorded segment stays in the bucket unchanged,
+    /// and its stored versions are flushed again.
     async fn record_ingested(
         &mut self,
         segment: &ListedSegment,
@@ -252,10 +247,9 @@ impl<'a> Segments<'a> {
     }
 }
 
-/// What a segment holds.
 struct SegmentContents {
     versions: Vec<Value>,
-    /// Whether that is all there is in it.
+    /// Whether the scope covered every version of the segment.
     is_complete: bool,
 }
 
@@ -287,8 +281,8 @@ async fn fetch_segment(
 }
 
 impl SpaceTask {
-    /// Waits until it is known who may read and write. Where that can't be read, false: whoever waits
-    /// is told to dial again, and the next to come has it tried anew.
+    /// Waits until peers can be admitted. On failure, rejects the waiting peers and returns false;
+    /// the next join retries.
     pub(super) async fn restore_access(&mut self, joining: &mut VecDeque<Input>) -> bool {
         let began = Instant::now();
         let mut can_admit = false;
@@ -338,7 +332,6 @@ impl SpaceTask {
         can_admit
     }
 
-    /// Tells whoever has the space read back that it is whole.
     pub(super) fn finish_restore(&mut self) -> Event {
         self.metrics().restored.inc();
         for done in self.restore_waiters.drain(..) {
@@ -347,8 +340,7 @@ impl SpaceTask {
         Event::IsWhole
     }
 
-    /// Tells whoever wants in to dial again. To end where the space's row changed: what was
-    /// read of it is not so any more.
+    /// Tells joining peers to redial. Returns [`Next::End`] if the space's row has changed.
     async fn reject_waiters(&mut self, joining: &mut VecDeque<Input>) -> Next {
         let mut next = Next::Continue;
         let code = Close::TryAgainLater.code();
@@ -364,7 +356,7 @@ impl SpaceTask {
                 Input::Join(AuthenticatedPeer { connection, .. }) => {
                     send(&self.to_front, ToFront::Refused { connection, code }).await;
                 }
-                // Whoever asked for it is answered when it is done.
+                // Answered when the restore finishes.
                 request @ Input::Restore { .. } => joining.push_back(request),
                 Input::Disconnect { cause, done } => {
                     let _ = done.send(());
@@ -382,7 +374,7 @@ impl SpaceTask {
     }
 }
 
-/// Puts segments about in the order they were written in, so that what is followed comes first.
+/// Approximates write order, so that dependencies usually come first.
 pub(super) fn sort_by_write_time(segments: &mut [ListedSegment]) {
     segments.sort_by_key(|segment| (segment.written, segment.writer, segment.name.counter));
 }

@@ -1,4 +1,4 @@
-//! Who is connected in a space: one socket per DID, and so many in all.
+//! Admission control for a space: one socket per DID, and a limit on peers.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -11,7 +11,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// The sockets of one space.
 #[derive(Debug)]
 pub(crate) struct Sockets {
-    /// Peers at once, and how often a minute one may replace itself (04 §7.2).
+    /// Limits on concurrent peers, and on replacements per DID per minute (04 §7.2).
     max_peers: usize,
     max_replacements: usize,
     by_did: HashMap<Did, Socket>,
@@ -26,18 +26,17 @@ struct Socket {
     replacements: VecDeque<Instant>,
 }
 
-/// What becomes of a newcomer (04 §5.3 steps 7 and 9).
+/// The decision on a joining peer (04 §5.3 steps 7 and 9).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// It is in.
     Admitted,
-    /// It is in, and the older socket of its DID goes.
+    /// Admitted; this older socket of the same DID must close.
     Replaces(ConnectionId),
-    /// It is in, and this one makes room.
+    /// Admitted; this non-member's socket must close.
     Evicts(ConnectionId),
-    /// There is no room for it.
+    /// Refused: the space is full of members.
     Full,
-    /// It replaced itself too often; the older socket stays.
+    /// Refused: the DID replaced its socket too often. The older socket stays.
     RateLimited,
 }
 
@@ -51,8 +50,7 @@ impl Sockets {
         }
     }
 
-    /// Takes a newcomer in. In a full space the one goes that is connected longest of
-    /// those that are not `named`: no members, by their notes and their session DIDs.
+    /// Decides on a joining peer. A full space evicts its longest-connected non-member.
     pub(crate) fn admit(
         &mut self,
         did: Did,
@@ -97,14 +95,14 @@ impl Sockets {
         admission
     }
 
-    /// A socket is gone. One that was replaced takes nothing of the newer with it.
+    /// Removing a socket that was already replaced has no effect.
     pub(crate) fn remove(&mut self, connection: ConnectionId) {
         if let Some(did) = self.dids.remove(&connection) {
             self.by_did.remove(&did);
         }
     }
 
-    /// Everyone's connection; nobody is in any more.
+    /// Removes and returns all connections.
     pub(crate) fn take_all(&mut self) -> Vec<ConnectionId> {
         self.by_did.clear();
         self.dids
@@ -131,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_older_socket_leaving_late_takes_nothing_of_the_newer_with_it() {
+    fn removing_a_replaced_socket_keeps_its_replacement() {
         let (mut sockets, now) = (Sockets::new(9, 10), Instant::now());
         let admit = |sockets: &mut Sockets, number| {
             sockets.admit(did(1), ConnectionId(number), now, no_members)
@@ -164,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_space_lets_go_of_the_longest_connected_stranger_and_of_no_member() {
+    fn a_full_space_evicts_the_oldest_non_member_and_never_a_member() {
         let (mut sockets, now) = (Sockets::new(3, 10), Instant::now());
         let is_member = |connection: ConnectionId| [1, 4, 5].contains(&connection.0);
         let mut admit =

@@ -1,4 +1,4 @@
-//! Checking the note in a peer's `who` (04 §6.4).
+//! Verifies the note in a peer's `who` message (04 §6.4).
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -7,22 +7,20 @@ use minca_record::json::Value;
 use minca_sync::who::shown_note;
 use tokio::sync::Semaphore;
 
-/// Threads that check notes at once. A connection waits for its own, so that no more wait
-/// than there are connections.
-const AT_ONCE: usize = 2;
+/// Each connection waits for its own check, which bounds the queue.
+const MAX_CONCURRENT_CHECKS: usize = 2;
 
-/// Where notes are checked.
 #[derive(Debug)]
 pub(crate) struct NoteVerifier(Semaphore);
 
 impl Default for NoteVerifier {
     fn default() -> NoteVerifier {
-        NoteVerifier(Semaphore::new(AT_ONCE))
+        NoteVerifier(Semaphore::new(MAX_CONCURRENT_CHECKS))
     }
 }
 
 impl NoteVerifier {
-    /// The account that a `who` shows for the key `session`, by this machine's clock.
+    /// The account that delegates to `session`, if the note is valid by this machine's clock.
     pub(crate) async fn verified_account(&self, session: Did, payload: Value) -> Option<Did> {
         let _permit = self.0.acquire().await.ok()?;
         let check = move || {

@@ -1,4 +1,4 @@
-//! The budget against a model that keeps a list and looks through all of it each time.
+//! Checks the budget against a naive model that scans a list.
 
 use proptest::prelude::*;
 
@@ -6,10 +6,9 @@ use super::*;
 
 const LIMIT: usize = 2 << 20;
 
-/// The dumb model.
 #[derive(Default)]
 struct Model {
-    /// Each with what was asked of it.
+    /// Each space, its usage, and the bytes requested back from it.
     open: Vec<(u8, Usage, usize)>,
     waiters: Vec<u8>,
     is_exhausted: bool,
@@ -31,7 +30,7 @@ impl Model {
         self.waiters.retain(|waiting| *waiting != space);
     }
 
-    /// Of those not asked yet, the one that was quiet longest, and what it has.
+    /// Requests `amount` from the least recently active space that has no outstanding request.
     fn least_recent(&mut self, amount: impl Fn(&Usage) -> usize) -> Option<u8> {
         let open = self.open.iter_mut();
         let candidates =
@@ -110,7 +109,7 @@ fn operation() -> impl Strategy<Value = Operation> {
 
 proptest! {
     #[test]
-    fn it_does_what_the_model_does(operations in prop::collection::vec(operation(), 0..200)) {
+    fn matches_the_model(operations in prop::collection::vec(operation(), 0..200)) {
         let (mut budget, mut model) = (Budget::new(LIMIT), Model::default());
         for operation in operations {
             match operation {
@@ -142,10 +141,9 @@ proptest! {
         }
     }
 
-    /// Where every space is left again, each is opened in its turn, and no more is ever
-    /// taken than the budget and what one space says it takes beyond what was expected.
+    /// If every space becomes idle, all open in FIFO order without exceeding the limit.
     #[test]
-    fn everybody_has_a_turn_within_the_budget(sizes in prop::collection::vec(1..INITIAL_BYTES, 1..100)) {
+    fn every_space_opens_within_the_limit(sizes in prop::collection::vec(1..INITIAL_BYTES, 1..100)) {
         let mut budget = Budget::new(LIMIT);
         for space in 0..sizes.len() {
             budget.request(space);
@@ -188,18 +186,18 @@ fn open(budget: &mut Budget<u8>, space: u8, usage: Usage) {
 }
 
 #[test]
-fn the_one_left_longest_closes_first_and_those_in_use_only_give_back() {
+fn idle_spaces_close_in_lru_order_and_active_ones_only_shrink() {
     let mut budget = Budget::new(LIMIT);
     let each = (LIMIT - INITIAL_BYTES) / 4;
     open(&mut budget, 1, usage(each, false, 1));
     open(&mut budget, 2, usage(each, true, 4));
     open(&mut budget, 3, usage(each, true, 3));
     open(&mut budget, 4, usage(each + INITIAL_BYTES, false, 2));
-    assert_eq!(budget.next(), None, "all of it is taken, and nobody waits");
+    assert_eq!(budget.next(), None, "at the limit, with no waiters");
     budget.request(5);
     assert_eq!(budget.next(), Some(Action::Close(3)));
-    assert_eq!(budget.next(), None, "that will do");
-    // Somebody came to it meanwhile.
+    assert_eq!(budget.next(), None, "one eviction is enough");
+    // A peer joined before the space could close.
     budget.report(3, usage(each, false, 5));
     assert_eq!(budget.next(), Some(Action::Close(2)));
     budget.report(2, usage(each, false, 6));
@@ -224,7 +222,7 @@ fn the_one_left_longest_closes_first_and_those_in_use_only_give_back() {
 }
 
 #[test]
-fn it_is_short_only_where_everybody_gave_what_they_could() {
+fn backpressure_begins_only_when_nothing_is_reclaimable() {
     let mut budget = Budget::new(LIMIT);
     open(&mut budget, 1, usage(LIMIT + 1, false, 1));
     assert_eq!(budget.next(), Some(Action::Shrink(1)));
@@ -242,7 +240,7 @@ fn it_is_short_only_where_everybody_gave_what_they_could() {
             ..all_in_use
         },
     );
-    assert_eq!(budget.next(), None, "hardly less");
+    assert_eq!(budget.next(), None, "within the hysteresis band");
     budget.report(
         1,
         Usage {

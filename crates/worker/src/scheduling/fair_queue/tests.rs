@@ -1,4 +1,4 @@
-//! The queue against a dumb model, and what it promises whoever waits in it.
+//! Checks the queue against a naive model, and its fairness guarantees.
 
 use super::*;
 use minca_record::hash::sha256;
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 const LANES: [Lane; 3] = [Lane::Change, Lane::Live, Lane::Bulk];
 
-/// A peer that shares its turns with nobody.
+/// A peer with an address of its own.
 fn from(lane: Lane, space: u8, peer: u64) -> Submitter {
     from_address(lane, space, peer, peer)
 }
@@ -20,7 +20,6 @@ fn from_address(lane: Lane, space: u8, address: u64, peer: u64) -> Submitter {
     }
 }
 
-/// Numbers from 0, by whom and at what cost; and who was served, in between.
 #[derive(Clone, Debug)]
 enum Step {
     Push(Submitter, u64),
@@ -34,10 +33,9 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(prop_oneof![push, Just(Step::Pop)], 0..200)
 }
 
-/// A place in the tree of lanes, spaces, parties and peers.
+/// A node in the tree of lanes, spaces, parties and peers.
 type Node = (Lane, Option<ContentId>, Option<Party>, Option<PeerId>);
 
-/// The place that holds another.
 fn parent_of(node: &Node) -> Option<Node> {
     match *node {
         (_, None, ..) => None,
@@ -47,7 +45,7 @@ fn parent_of(node: &Node) -> Option<Node> {
     }
 }
 
-/// The places a submitter waits in, each after the one that holds it.
+/// The nodes from a submitter's lane down to its peer.
 fn path(from: &Submitter) -> [Node; 4] {
     let (space, party) = (Some(from.space), Some(from.party));
     [
@@ -58,14 +56,13 @@ fn path(from: &Submitter) -> [Node; 4] {
     ]
 }
 
-/// Looks through everything that waits, each time, and forgets nobody who was given more
-/// than others.
+/// Scans all items on each pop, and remembers a node's service until its parent is empty.
 #[derive(Default)]
 struct Model {
     waiting: Vec<(Submitter, usize, u64)>,
-    /// What each place was given, and since when it stands in line.
+    /// The cost served to each node, and its position for breaking ties.
     service: HashMap<Node, (u64, usize)>,
-    /// What was given to whoever had the last turn, by the place that holds it.
+    /// By parent: the service that the last served child had received before its turn.
     virtual_time: HashMap<Option<Node>, u64>,
     sequence: usize,
 }
@@ -93,7 +90,7 @@ impl Model {
 
     fn pop(&mut self) -> Option<usize> {
         let priority = |from: &Submitter| path(from).map(|node| self.service[&node]);
-        // `min_by_key` takes the first of equals: what the submitter put first.
+        // `min_by_key` returns the first minimum, which is the submitter's oldest item.
         let at = (0..self.waiting.len()).min_by_key(|at| priority(&self.waiting[*at].0))?;
         let (from, number, cost) = self.waiting.remove(at);
         let mut parent = None;
@@ -114,7 +111,7 @@ impl Model {
 
 proptest! {
     #[test]
-    fn turns_go_as_in_a_model_that_looks_through_all_that_waits(steps in steps()) {
+    fn matches_the_model(steps in steps()) {
         let mut queue = FairQueue::default();
         let mut model = Model::default();
         for (number, step) in steps.into_iter().enumerate() {
@@ -157,7 +154,7 @@ proptest! {
     }
 
     #[test]
-    fn whoever_comes_is_served_before_anybody_is_served_twice(
+    fn a_newcomer_is_served_before_any_rival_is_served_twice(
         steps in steps(),
         lane in 0..LANES.len(),
         in_a_new_space in any::<bool>(),
@@ -194,7 +191,7 @@ proptest! {
     }
 
     #[test]
-    fn peers_who_always_want_more_are_given_the_same_within_one_turn(
+    fn backlogged_peers_get_equal_service_within_one_item(
         costs in prop::collection::vec((0u64..4, 1u64..50), 1..200),
     ) {
         let mut queue = FairQueue::default();
@@ -217,7 +214,7 @@ proptest! {
 }
 
 #[test]
-fn changes_have_every_other_turn_beside_a_flood() {
+fn the_change_lane_gets_half_the_capacity_during_a_flood() {
     let mut queue = FairQueue::default();
     for lane in [Lane::Change, Lane::Live] {
         (0..100).for_each(|_| queue.push(from(lane, 0, 0), lane, 5));
@@ -227,7 +224,7 @@ fn changes_have_every_other_turn_beside_a_flood() {
 }
 
 #[test]
-fn a_peer_that_sends_one_costly_thing_at_a_time_gains_nothing_by_it() {
+fn submitting_costly_items_one_at_a_time_gains_no_advantage() {
     let mut queue = FairQueue::default();
     (0..1_000).for_each(|_| queue.push(from(Lane::Live, 0, 1), 1, 1));
     let mut costly = 0;
@@ -241,7 +238,7 @@ fn a_peer_that_sends_one_costly_thing_at_a_time_gains_nothing_by_it() {
 }
 
 #[test]
-fn many_sockets_of_one_address_have_one_turn_and_share_it() {
+fn sockets_of_one_address_split_one_share() {
     let mut queue = FairQueue::default();
     for peer in 0..100 {
         (0..10).for_each(|_| queue.push(from_address(Lane::Live, 0, 1, peer), peer, 1));
@@ -254,5 +251,5 @@ fn many_sockets_of_one_address_have_one_turn_and_share_it() {
     shared.truncate(100);
     shared.sort_unstable();
     shared.dedup();
-    assert_eq!(shared.len(), 100, "each before anybody has a second");
+    assert_eq!(shared.len(), 100, "no socket is served twice in a round");
 }
