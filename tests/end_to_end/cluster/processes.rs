@@ -100,6 +100,15 @@ async fn random_faults_break_no_invariant() {
     cluster
         .start_all(&[&fronts[..], &workers[..2]].concat())
         .await;
+    // Spaces are served while their restore is still running.
+    for team in &mut teams {
+        team.assert_removals_hold().await;
+    }
+    until("the restore completes", async || {
+        audit.count("spaces WHERE to_restore IS NOT NULL").await == 0
+    })
+    .await;
+    log("restored");
     for team in &mut teams {
         Box::pin(team.assert_served()).await;
     }

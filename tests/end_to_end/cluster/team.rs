@@ -176,12 +176,16 @@ impl Team {
         }
     }
 
-    /// Asserts that removed members are rejected, and that a new device gets every version and file.
-    /// The other devices are idle, so the data can only come from the host.
-    pub async fn assert_served(&mut self) {
+    pub async fn assert_removals_hold(&mut self) {
         for guest in &mut self.removed {
             guest.assert_rejected().await;
         }
+    }
+
+    /// Asserts that removed members are rejected, and that a new device gets every version and file.
+    /// The other devices are idle, so the data can only come from the host.
+    pub async fn assert_served(&mut self) {
+        self.assert_removals_hold().await;
         let mut reader = Device::new(&self.account, self.laptop.replica.space(), &self.urls, 0);
         reader.sync(&[], &BTreeSet::new()).await;
         assert_eq!(reader.versions(), self.history.ids());
