@@ -111,12 +111,18 @@ async fn a_device_resends_versions_lost_in_a_failover_or_snapshot_revert() {
     deployment.resync(&mut device).await;
     deployment.assert_rollbacks(0).await;
 
+    crate::served::output_of(
+        &mut holdfast(deployment.folder.path(), "bucket pause"),
+        true,
+    );
     for (count, roll_back) in (1..).zip([Server::revert_to_snapshot, Server::fail_over]) {
         roll_back(&mut deployment.server);
         // The first sync that succeeds must be truthful.
         deployment.resync(&mut device).await;
         assert_eq!(deployment.versions().await, Some(2));
         deployment.assert_rollbacks(count).await;
+        let metrics = metrics_at(deployment.host.metrics_listening).await;
+        assert!(metrics.contains("\nminca_host_bucket_paused 1"));
     }
 }
 

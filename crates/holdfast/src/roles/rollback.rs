@@ -39,6 +39,8 @@ pub(super) struct ProcessState {
     link: LinkKind,
     rollbacks: IntCounter,
     is_restart: bool,
+    /// Whether the bucket was paused before the rollback.
+    was_paused: bool,
 }
 
 impl ProcessState {
@@ -51,6 +53,7 @@ impl ProcessState {
                 "Times the database was found to have lost commits",
             )?,
             is_restart: false,
+            was_paused: false,
         })
     }
 
@@ -91,8 +94,11 @@ impl ProcessState {
                 subscriptions = restored.lost_subscriptions,
                 unreadable_documents = restored.unreadable,
                 "database rollback detected: the database was older than the bucket, so spaces are \
-                 being restored from it; repeat any recent suspensions"
+                 being restored from it; repeat any recent suspension or bucket pause"
             );
+        }
+        if self.was_paused {
+            database.store().control().set_paused(true).await?;
         }
         let recovery = database.recovery();
         if recovery.watermark().await?.checkpoint == 0 {
@@ -164,6 +170,7 @@ impl Host {
         }
         let mut process = self.process.clone();
         process.is_restart = true;
+        process.was_paused = self.worker().is_some_and(|it| it.is_paused());
         process.rollbacks.inc();
         self.stop().await;
         let should_retry = |error: &HostError| !matches!(error, HostError::HostKey(_));
