@@ -5,6 +5,7 @@ mod audit;
 mod device;
 mod load;
 mod nemesis;
+mod one_host;
 mod processes;
 mod team;
 

@@ -1,0 +1,3 @@
+//! The cluster as its devices and operator see it.
+
+mod processes;
