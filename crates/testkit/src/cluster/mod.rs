@@ -63,8 +63,7 @@ pub struct Cluster {
 impl Cluster {
     /// Creates a cluster without nodes. `flags` have the form `--name=value` and apply to all nodes.
     pub fn new(binary: impl Into<PathBuf>, flags: &[&str]) -> Cluster {
-        // Commits survive a crash of Postgres without fsync, and recovery is seconds faster.
-        Cluster::create(binary.into(), flags, Server::with(&["fsync=off"]), true)
+        Cluster::create(binary.into(), flags, Server::start(), true)
     }
 
     /// Like [`Cluster::new`], but without proxies and with Postgres's default WAL: for benchmarks.
