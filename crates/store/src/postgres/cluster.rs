@@ -16,7 +16,6 @@ use super::lease::{SHARD_LOCKS, begin_fenced, to_number};
 use super::notifications::notify_sql;
 use super::pool::Pool;
 use super::recovery::check_counters;
-use super::transaction::Transaction;
 use crate::cluster::{DEREGISTER, SET_DRAINING, snapshot};
 use crate::codec::{count, to_integer, to_milliseconds};
 use crate::{
@@ -274,9 +273,11 @@ impl ClusterStore for PostgresStore {
 
     async fn notify(&self, topic: Topic) -> Result<(), StoreError> {
         self.within(async {
-            let mut transaction = Transaction::begin(&self.pool, "").await?;
-            transaction.notify(topic).await?;
-            transaction.commit().await
+            let mut connection = self.pool.get().await?;
+            let query = sqlx::query(AssertSqlSafe(format!("SELECT {}", notify_sql(topic))));
+            query.execute(&mut *connection).await.map_err(failed)?;
+            connection.done();
+            Ok(())
         })
         .await
     }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use backon::{ExponentialBuilder, Retryable};
 use parking_lot::Mutex;
 use sqlx::postgres::PgListener;
-use sqlx::{AssertSqlSafe, Executor, PgConnection};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -30,12 +29,6 @@ const MAX_KEEPALIVE: Duration = Duration::from_secs(10);
 /// An SQL expression that notifies `topic` when its transaction commits.
 pub(super) fn notify_sql(topic: Topic) -> String {
     format!("pg_notify('{CHANNEL}', '{}')", topic.name())
-}
-
-/// Notifies `topic` when the connection's transaction commits.
-pub(super) async fn notify(connection: &mut PgConnection, topic: Topic) -> Result<(), StoreError> {
-    let sql = sqlx::raw_sql(AssertSqlSafe(format!("SELECT {}", notify_sql(topic))));
-    connection.execute(sql).await.map(drop).map_err(failed)
 }
 
 /// Forwards the database's notifications to this process. Connects on first use.

@@ -6,7 +6,7 @@ use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 
 use super::error::failed;
 use super::pool::{Pool, PoolConnection};
-use crate::{RollbackDetector, Shard, StoreError, Topic};
+use crate::{RollbackDetector, Shard, StoreError};
 
 /// An open transaction. Where it is dropped before it ended, its connection is closed, which
 /// takes it back.
@@ -57,11 +57,6 @@ impl Transaction<'_> {
         }
         self.connection.done();
         Ok(())
-    }
-
-    /// Notifies `topic` if the transaction commits.
-    pub(super) async fn notify(&mut self, topic: Topic) -> Result<(), StoreError> {
-        super::notifications::notify(self, topic).await
     }
 
     /// Rolls back.
