@@ -2,6 +2,7 @@
 
 mod document;
 mod known;
+mod processes;
 mod schema;
 
 use std::path::PathBuf;
