@@ -55,7 +55,7 @@ pub fn keep_secret(kit: &mut Kit, folder: &Path) {
 }
 
 async fn meet(link: LinkKind) {
-    let mut kit = Kit::start(link).await;
+    let mut kit = Kit::start_with_link(link, &[]).await;
     let url = format!("http://{}", kit.host().listening());
     let temporary = tempfile::tempdir().unwrap();
     let [first, second, card] = ["first", "second", "card"].map(|name| temporary.path().join(name));
@@ -122,7 +122,7 @@ pub async fn sweep(kit: &Kit) -> SweepReport {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_lost_all_but_key_and_bucket_carries_for_the_same_accounts() {
     let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
+    let mut kit = Kit::start_with(&flags).await;
     let url = format!("http://{}", kit.host().listening());
     let temporary = tempfile::tempdir().unwrap();
     let [first, second, card] = ["first", "second", "card"].map(|name| temporary.path().join(name));
@@ -184,7 +184,7 @@ async fn who_lost_all_but_key_and_bucket_carries_for_the_same_accounts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paid_time_is_given_up_by_nobody_who_doesnt_say_so() {
     let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
+    let mut kit = Kit::start_with(&flags).await;
     let url = format!("http://{}", kit.host().listening());
     let temporary = tempfile::tempdir().unwrap();
     let device = temporary.path().join("device");
@@ -228,7 +228,7 @@ async fn edit_carry_space(kit: &Kit, device: &Path, edit: impl FnOnce(&mut Repli
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spaces_with_unreadable_passes_survive_a_restore() {
     let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
+    let mut kit = Kit::start_with(&flags).await;
     let url = format!("http://{}", kit.host().listening());
     let temporary = tempfile::tempdir().unwrap();
     let device = temporary.path().join("device");
@@ -262,7 +262,7 @@ async fn spaces_with_unreadable_passes_survive_a_restore() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_closed_carry_space_is_replaced_by_the_next_generation() {
     let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
+    let mut kit = Kit::start_with(&flags).await;
     let url = format!("http://{}", kit.host().listening());
     let temporary = tempfile::tempdir().unwrap();
     let device = temporary.path().join("device");

@@ -1,13 +1,12 @@
 //! A space that is deleted, by a host that runs.
 
-use holdfast::roles::LinkKind;
 use minca_record::constitution::Visibility;
 
 use crate::kit::{Kit, WAIT, body, found, now, texts};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_space_leaves_nothing_and_may_come_back_empty() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let (account, space) = found(Visibility::Public);
     kit.carry(&space).await;
     let mut device = kit.device(&account, &space, true);

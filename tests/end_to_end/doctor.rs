@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::process::Command;
 
-use holdfast::roles::LinkKind;
 use testkit::postgres_server::Server;
 
 use crate::kit::Kit;
@@ -37,7 +36,7 @@ async fn it_passes_before_during_and_after_a_run_and_changes_nothing() {
     doctor(&new.path().join("data"), &[], &[]);
     assert_eq!(snapshot(new.path()), ".\n");
 
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let data = kit.config().data;
     let text = doctor(
         &data,

@@ -3,7 +3,6 @@
 
 use std::process::Output;
 
-use holdfast::roles::LinkKind;
 use member::access;
 use member::client::Connection;
 use member::identity::Account;
@@ -49,7 +48,7 @@ fn text<'a>(object: &'a Object, name: &str) -> &'a str {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_space_is_explained_alike_at_a_running_host_at_a_stopped_one_and_from_its_bucket() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let (alice, space) = found(Visibility::Private);
     let bob = Account::new(&mut SystemRandomness).unwrap();
     kit.carry(&space).await;
@@ -167,7 +166,7 @@ async fn files_that_wait_are_explained_at_a_host_on_postgres() {
     let server = Server::start();
     divide(&server, 1).await;
     let url = server.url();
-    let mut kit = Kit::start_with(LinkKind::Channel, &["--store-url", &url]).await;
+    let mut kit = Kit::start_with(&["--store-url", &url]).await;
     kit.secret(url.clone());
     let (space, version) = with_a_file_nobody_has(&mut kit).await;
     let (id, version) = (space.id().to_string(), version.id().to_string());
@@ -180,7 +179,7 @@ async fn files_that_wait_are_explained_at_a_host_on_postgres() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_says_whether_it_waits_for_a_device_or_for_its_space() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let (space, version) = with_a_file_nobody_has(&mut kit).await;
     kit.stop().await;
 
@@ -207,7 +206,7 @@ async fn a_file_says_whether_it_waits_for_a_device_or_for_its_space() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stalled_space_shows_in_the_metrics_and_names_its_missing_dependency() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let (alice, space) = found(Visibility::Private);
     kit.carry(&space).await;
     let mut device = kit.device(&alice, &space, true);

@@ -7,7 +7,6 @@ use engine::rows::{OpenedSpace, StoredVersion};
 use futures::TryStreamExt;
 use holdfast::config::Config;
 use holdfast::restore;
-use holdfast::roles::LinkKind;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use store::postgres::{PostgresOptions, migrate};
@@ -62,8 +61,7 @@ async fn serves_all(kit: &mut Kit, filled: &Stopped) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_space_leaves_a_running_host_and_is_the_same_at_another() {
     for is_running in [true, false] {
-        let mut filled =
-            fill_at(Kit::start(LinkKind::Channel).await, Visibility::Private, 60).await;
+        let mut filled = fill_at(Kit::start().await, Visibility::Private, 60).await;
         let id = filled.space.id();
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("space.tar");
@@ -74,7 +72,7 @@ async fn a_space_leaves_a_running_host_and_is_the_same_at_another() {
         let again = holdfast(&filled.kit, &export).await;
         assert!(!again.status.success(), "no file is written over");
 
-        let mut there = Kit::start(LinkKind::Channel).await;
+        let mut there = Kit::start().await;
         there.secret(id.to_string());
         if !is_running {
             there.stop().await;
@@ -104,7 +102,7 @@ async fn a_space_leaves_a_running_host_and_is_the_same_at_another() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_host_has_already_is_kept_beside_what_comes() {
-    let mut filled = fill_at(Kit::start(LinkKind::Channel).await, Visibility::Public, 10).await;
+    let mut filled = fill_at(Kit::start().await, Visibility::Public, 10).await;
     let id = filled.space.id();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("space.tar");
@@ -113,7 +111,7 @@ async fn what_a_host_has_already_is_kept_beside_what_comes() {
     run(&filled.kit, &export).await;
 
     // A second device wrote to another host, which the first never heard of.
-    let mut there = Kit::start(LinkKind::Channel).await;
+    let mut there = Kit::start().await;
     there.carry(&filled.space).await;
     let mut other = there.device(&filled.account, &filled.space, true);
     other.create("app.note", body("only there"), now()).unwrap();
@@ -146,12 +144,12 @@ async fn spaces_leave_a_host_on_postgres_and_unpacked_they_are_a_bucket_to_resto
     let url = server.url();
     let options = PostgresOptions::new(&url, 2, WAIT).unwrap();
     migrate(&options, Some(4)).await.unwrap();
-    let kit = Kit::start_with(LinkKind::Channel, &["--store-url", &url]).await;
+    let kit = Kit::start_with(&["--store-url", &url]).await;
     let mut filled = fill_at(kit, Visibility::Private, 20).await;
     let (_, empty) = found(Visibility::Public);
     filled.kit.carry(&empty).await;
 
-    let mut there = Kit::start(LinkKind::Channel).await;
+    let mut there = Kit::start().await;
     there.stop().await;
     let ids = [filled.space.id(), empty.id()].map(|id| id.to_string());
     let export = ["export", &ids[0], &ids[1], "--to", "-"];
@@ -192,7 +190,7 @@ fn unpack(bytes: &[u8], folder: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_not_held_or_not_whole_is_refused_and_leaves_nothing() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let (_, space) = found(Visibility::Public);
     let id = space.id().to_string();
     kit.secret(id.clone());
@@ -207,7 +205,7 @@ async fn what_is_not_held_or_not_whole_is_refused_and_leaves_nothing() {
     run(&kit, &export).await;
     let whole = std::fs::read(&file).unwrap();
     std::fs::write(&file, &whole[..whole.len() - 2048]).unwrap();
-    let there = Kit::start(LinkKind::Channel).await;
+    let there = Kit::start().await;
     let output = holdfast(&there, &["import", path]).await;
     let told = String::from_utf8(output.stderr).unwrap();
     assert!(
@@ -244,7 +242,7 @@ async fn files_that_are_damaged_are_told_before_the_space_is_anywhere_else() {
     assert!(told.contains("1 files are damaged"), "{told}");
     assert!(!output.status.success());
     // All else is in it.
-    let there = Kit::start(LinkKind::Channel).await;
+    let there = Kit::start().await;
     let told = run(&there, &["import", tar]).await;
     assert!(told.contains("1 files, 1 left out: damaged"), "{told}");
     there.until_restored(1).await;

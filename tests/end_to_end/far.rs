@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast::roles::LinkKind;
 use member::client::{Connection, Options};
 use member::raw::{RawChallenge, RawHello, RawSocket, Upgrade, What};
 use minca_record::constitution::Visibility;
@@ -25,7 +24,7 @@ const LATENCY_TO_COUNT_BY: Duration = Duration::from_millis(250);
 
 /// A device writes while its link breaks again and again, at any byte.
 async fn get_level(initiates: bool) {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let (account, space) = found(Visibility::Private);
     kit.carry(&space).await;
     let link = FarLink::start(kit.host().listening()).await;
@@ -76,7 +75,7 @@ async fn a_device_on_a_slow_breaking_link_gets_level_and_loses_nothing() {
 /// A device dials, hears nothing, and dials again; then its first dial gets through.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dial_that_was_overtaken_loses_nothing() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let (account, space) = found(Visibility::Private);
     kit.carry(&space).await;
     let link = FarLink::start(kit.host().listening()).await;
@@ -123,7 +122,7 @@ async fn take(
     at_host: impl Fn(usize) -> bool,
     latency: Duration,
 ) -> (Passed, Passed) {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let (account, space) = found(Visibility::Private);
     kit.carry(&space).await;
     let mut writer = kit.device(&account, &space, initiates);

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use holdfast::restore;
-use holdfast::roles::LinkKind;
 use member::client::Connection;
 use member::files::{FolderFiles, SealedFile};
 use member::identity::Account;
@@ -40,7 +39,7 @@ pub struct Adding {
 
 impl Adding {
     pub async fn start(flags: &[&str]) -> Adding {
-        Adding::start_on(Kit::start_with(LinkKind::Channel, flags).await).await
+        Adding::start_on(Kit::start_with(flags).await).await
     }
 
     async fn start_on(mut kit: Kit) -> Adding {

@@ -53,12 +53,17 @@ pub struct Kit {
 
 impl Kit {
     /// Starts a host in a folder of its own.
-    pub async fn start(link: LinkKind) -> Kit {
-        Kit::start_with(link, &[]).await
+    pub async fn start() -> Kit {
+        Kit::start_with(&[]).await
     }
 
     /// Starts a host with more flags.
-    pub async fn start_with(link: LinkKind, flags: &[&str]) -> Kit {
+    pub async fn start_with(flags: &[&str]) -> Kit {
+        Kit::start_with_link(LinkKind::Grpc, flags).await
+    }
+
+    /// Starts a host with a specific link.
+    pub async fn start_with_link(link: LinkKind, flags: &[&str]) -> Kit {
         listen();
         let mut kit = Kit {
             folder: tempfile::tempdir().unwrap(),
@@ -88,7 +93,7 @@ impl Kit {
             &format!("--bucket-key-id={}", OWNER.0),
             &format!("--bucket-secret-file={}", secret.path().display()),
         ];
-        let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
+        let mut kit = Kit::start_with(&flags).await;
         kit.secret(OWNER.1);
         (kit, secret)
     }
@@ -209,8 +214,8 @@ pub struct Connected {
 }
 
 impl Connected {
-    pub async fn start(link: LinkKind, visibility: Visibility, initiates: bool) -> Connected {
-        let mut kit = Kit::start(link).await;
+    pub async fn start(visibility: Visibility, initiates: bool) -> Connected {
+        let mut kit = Kit::start().await;
         let (account, space) = found(visibility);
         kit.carry(&space).await;
         let mut device = kit.device(&account, &space, initiates);

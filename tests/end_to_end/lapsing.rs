@@ -4,7 +4,6 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast::admin_client::AdminClient;
-use holdfast::roles::LinkKind;
 use hyper::Method;
 use serde_json::{Value, json};
 use sqlx::sqlite::SqliteConnectOptions;
@@ -74,7 +73,7 @@ async fn synced(kit: &Kit, device: &Path) -> anyhow::Result<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_stops_paying_is_served_for_a_while_and_can_come_back() {
-    let mut kit = Kit::start_with(LinkKind::Channel, &["--hosting-enabled", "true"]).await;
+    let mut kit = Kit::start_with(&["--hosting-enabled", "true"]).await;
     let temporary = tempfile::tempdir().unwrap();
     let [first, second, third, card] =
         ["first", "second", "third", "card"].map(|name| temporary.path().join(name));

@@ -3,7 +3,6 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use holdfast::roles::LinkKind;
 use hosting::device::DescribedHost;
 use member::raw::{HttpAnswer, http};
 use minca_record::derive::identity_key;
@@ -70,7 +69,7 @@ fn serve_prints_the_url_to_enter_in_the_app() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_default_host_rejects_remote_requests_and_serves_a_local_browser() {
-    let kit = Kit::start(LinkKind::Channel).await;
+    let kit = Kit::start().await;
     let path = format!("/host/subscriptions/{}", identity_key(&[7; 32]).did());
     for rest in REMOTE {
         for call in [
@@ -104,7 +103,7 @@ async fn the_default_host_rejects_remote_requests_and_serves_a_local_browser() {
 async fn paid_hosts_and_hosts_for_named_accounts_accept_remote_requests() {
     let named = format!("--hosting-accounts={}", identity_key(&[7; 32]).did());
     for flag in ["--hosting-enabled=true", &named] {
-        let kit = Kit::start_with(LinkKind::Channel, &[flag]).await;
+        let kit = Kit::start_with(&[flag]).await;
         for rest in REMOTE {
             assert_eq!(send(&kit, DESCRIBE, rest).await.status, 200, "{rest}");
         }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use holdfast::roles::LinkKind;
 use minca_record::constitution::Visibility;
 use testkit::postgres_server::Server;
 
@@ -37,12 +36,12 @@ async fn round_trip(mut kit: Kit) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_with_2000_versions_syncs_on_sqlite() {
-    round_trip(Kit::start(LinkKind::Channel).await).await;
+    round_trip(Kit::start().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_with_2000_versions_syncs_on_postgres() {
     let server = Server::start();
     divide(&server, 1).await;
-    round_trip(Kit::start_with(LinkKind::Channel, &["--store-url", &server.url()]).await).await;
+    round_trip(Kit::start_with(&["--store-url", &server.url()]).await).await;
 }

@@ -10,7 +10,7 @@ const RECORDS: usize = 500;
 /// The first writes, edits and deletes; the host is restarted; the second joins
 /// late, has what counts, and changes some; the first comes back and has that.
 async fn meet(visibility: Visibility, initiates: bool, link: LinkKind) {
-    meet_at(Kit::start(link).await, visibility, initiates).await;
+    meet_at(Kit::start_with_link(link, &[]).await, visibility, initiates).await;
 }
 
 /// As [`meet`], at a host that was started.
@@ -113,7 +113,7 @@ async fn two_devices_meet_in_a_public_space_the_host_initiating() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_is_passed_on_to_the_other_device_at_once() {
     for link in [LinkKind::Channel, LinkKind::Grpc] {
-        let mut kit = Kit::start(link).await;
+        let mut kit = Kit::start_with_link(link, &[]).await;
         let (account, space) = found(Visibility::Private);
         kit.carry(&space).await;
         let (mut a, mut b) = (

@@ -39,7 +39,7 @@ async fn reads(connection: &mut Connection, replica: &mut Replica, notes: &[&str
 /// Two join by an invite; one is removed, and not let in again once the key has changed; who stays
 /// connected goes on under the new key.
 async fn come_and_go(link: LinkKind) {
-    let mut kit = Kit::start(link).await;
+    let mut kit = Kit::start_with_link(link, &[]).await;
     let (account, space) = found(Visibility::Private);
     kit.carry(&space).await;
     let mut founder = kit.device(&account, &space, true);
@@ -121,7 +121,7 @@ async fn members_come_and_go_over_the_wire() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_many_key_changes_behind_admits_a_member() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let (account, space) = found(Visibility::Private);
     kit.carry(&space).await;
     let mut founder = kit.device(&account, &space, true);

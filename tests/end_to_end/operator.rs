@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::process::Output;
 
-use holdfast::roles::LinkKind;
 use member::raw::http;
 use minca_record::constitution::Visibility;
 
@@ -22,7 +21,7 @@ fn said(output: &Output) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spaces_are_held_and_let_go_by_command_while_the_host_runs_and_while_it_does_not() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let folder = kit.config().data;
     let (_, space) = found(Visibility::Private);
     let id = space.id().to_string();
@@ -65,7 +64,7 @@ async fn spaces_are_held_and_let_go_by_command_while_the_host_runs_and_while_it_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_without_the_token_asks_anything_of_a_host() {
-    let kit = Kit::start(LinkKind::Channel).await;
+    let kit = Kit::start().await;
     let address = kit.host().admin_listening();
     let token = std::fs::read_to_string(kit.config().data.join("admin.token")).unwrap();
     let wrong = "A".repeat(token.len());
@@ -85,7 +84,7 @@ async fn nobody_without_the_token_asks_anything_of_a_host() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_no_space_is_refused_with_what_was_expected() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let folder = kit.config().data;
     let file = folder.join("space.json");
     let (_, space) = found(Visibility::Public);
@@ -119,7 +118,7 @@ async fn what_is_no_space_is_refused_with_what_was_expected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bucket_left_as_it_is_stays_so_when_the_host_is_started_again() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let folder = kit.config().data;
     let paused = async |kit: &Kit| kit.metrics().await.contains("\nminca_host_bucket_paused 1");
     let ask = async |word: &str| {

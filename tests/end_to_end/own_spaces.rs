@@ -1,7 +1,6 @@
 //! Spaces that a host keeps for their own sake, by nothing but `holdfast member host keep-space`.
 
 use holdfast::restore;
-use holdfast::roles::LinkKind;
 use member::folder::MemberFolder;
 
 use crate::admin::Operator;
@@ -16,7 +15,7 @@ fn node(kit: &Kit) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_space_is_found_where_another_device_had_it_kept_and_after_all_was_lost_too() {
     let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
+    let mut kit = Kit::start_with(&flags).await;
     let url = format!("http://{}", kit.host().listening());
     let temporary = tempfile::tempdir().unwrap();
     let [first, second, third, card] =
@@ -59,7 +58,7 @@ async fn a_space_is_found_where_another_device_had_it_kept_and_after_all_was_los
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_says_until_when_a_space_is_paid_and_what_it_may_take() {
-    let mut kit = Kit::start_with(LinkKind::Channel, &["--hosting-enabled", "true"]).await;
+    let mut kit = Kit::start_with(&["--hosting-enabled", "true"]).await;
     let url = format!("http://{}", kit.host().listening());
     let temporary = tempfile::tempdir().unwrap();
     let folder = temporary.path().join("first");

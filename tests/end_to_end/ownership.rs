@@ -35,7 +35,7 @@ async fn refusal(data: &Path, flags: &[&str]) -> String {
 
 /// A stopped host with one space, and the flags that name its key and its bucket.
 async fn used_host(flags: &[&str]) -> (Kit, String, String) {
-    let mut kit = Kit::start_with(LinkKind::Channel, flags).await;
+    let mut kit = Kit::start_with(flags).await;
     kit.carry(&found(Visibility::Public).1).await;
     kit.stop().await;
     let key = format!("--host-key={}", kit.config().host_key_file().display());

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::process::Output;
 use std::time::Duration;
 
-use holdfast::roles::LinkKind;
 use minca_record::constitution::Visibility;
 use store::postgres::{PostgresOptions, migrate};
 use store::{Holder, PostgresStore, Shard, Store, TakeLease};
@@ -46,7 +45,7 @@ async fn two_devices_meet_at_a_host_on_postgres() {
     let server = Server::start();
     divide(&server, 1).await;
     let url = server.url();
-    let mut kit = Kit::start_with(LinkKind::Channel, &["--store-url", &url]).await;
+    let mut kit = Kit::start_with(&["--store-url", &url]).await;
     kit.secret(url);
     assert!(!kit.config().data.join("holdfast.sqlite").exists());
     meet_at(kit, Visibility::Private, true).await;
@@ -121,7 +120,7 @@ async fn a_host_is_ready_while_its_predecessor_holds_every_shard() {
     let server = Server::start();
     divide(&server, 1).await;
     let url = server.url();
-    let mut kit = Kit::start_with(LinkKind::Channel, &["--store-url", &url]).await;
+    let mut kit = Kit::start_with(&["--store-url", &url]).await;
     let (account, space) = found(Visibility::Private);
     kit.carry(&space).await;
     kit.stop().await;

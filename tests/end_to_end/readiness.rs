@@ -4,7 +4,6 @@ use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::process::Stdio;
 
-use holdfast::roles::LinkKind;
 use holdfast::space_file;
 use minca_record::constitution::Visibility;
 use testkit::eventually;
@@ -83,7 +82,7 @@ async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic() {
         "ALTER TABLE spaces SET TABLESPACE small; ALTER TABLE host_facts SET TABLESPACE small",
     );
     let flags = ["--store-url", &server.url(), "--lease-seconds", "5"];
-    let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
+    let mut kit = Kit::start_with(&flags).await;
     let metrics = kit.host().metrics_listening();
     server.fill_small_disk();
     let (account, space) = found(Visibility::Private);

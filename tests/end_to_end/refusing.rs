@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use holdfast::roles::LinkKind;
 use member::client::{Connection, Options, Seen};
 use member::randomness::SystemRandomness;
 use member::raw::{RawChallenge, RawFrame, RawHello, RawSocket, Upgrade, What};
@@ -27,7 +26,7 @@ async fn end_of(kit: &Kit, space: &str, hello: impl FnOnce(&RawChallenge) -> Raw
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_space_not_held_one_not_proven_and_a_bad_signature_are_refused_alike() {
-    let mut kit = Kit::start(LinkKind::Grpc).await;
+    let mut kit = Kit::start().await;
     let (account, space) = found(Visibility::Private);
     kit.carry(&space).await;
     let device = account.new_device(&mut SystemRandomness).unwrap();
@@ -83,7 +82,7 @@ async fn a_space_not_held_one_not_proven_and_a_bad_signature_are_refused_alike()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_no_hello_or_comes_too_late_or_too_big_has_its_own_code() {
-    let mut kit = Kit::start_with(LinkKind::Channel, &["--limits-hello-seconds", "1"]).await;
+    let mut kit = Kit::start_with(&["--limits-hello-seconds", "1"]).await;
     let (_, space) = found(Visibility::Public);
     kit.carry(&space).await;
     let address = kit.host().listening();
@@ -119,7 +118,7 @@ async fn what_is_no_hello_or_comes_too_late_or_too_big_has_its_own_code() {
 /// Text after the handshake means nothing; a message in many fragments is one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn text_after_the_handshake_is_ignored_and_fragments_are_put_together() {
-    let mut kit = Kit::start(LinkKind::Grpc).await;
+    let mut kit = Kit::start().await;
     let (account, space) = found(Visibility::Public);
     kit.carry(&space).await;
     let device = account.new_device(&mut SystemRandomness).unwrap();
@@ -157,7 +156,7 @@ async fn text_after_the_handshake_is_ignored_and_fragments_are_put_together() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newer_socket_of_one_device_replaces_the_older() {
-    let mut older = Connected::start(LinkKind::Channel, Visibility::Private, true).await;
+    let mut older = Connected::start(Visibility::Private, true).await;
     let mut second = replica(&older.space, older.device.device().clone());
     let mut newer = older.kit.connect(&mut second).await;
     let ended = older.how_it_ends().await;
@@ -169,7 +168,7 @@ async fn a_newer_socket_of_one_device_replaces_the_older() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peers_of_a_space_held_no_more_are_let_go() {
-    let mut host = Connected::start(LinkKind::Channel, Visibility::Public, true).await;
+    let mut host = Connected::start(Visibility::Public, true).await;
     let space = host.space.id();
     assert!(
         host.kit
@@ -202,7 +201,7 @@ async fn a_host_that_stops_says_so() {
         mut device,
         mut connection,
         ..
-    } = Connected::start(LinkKind::Channel, Visibility::Private, false).await;
+    } = Connected::start(Visibility::Private, false).await;
     let (_, ended) = tokio::join!(kit.stop(), connection.drive(&mut device, WAIT, |_| false));
     let ended = ended.unwrap_err().to_string();
     assert!(ended.contains("1001"), "{ended}");
@@ -212,7 +211,7 @@ async fn a_host_that_stops_says_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_hundred_and_first_malformed_message_closes_the_socket() {
-    let mut host = Connected::start(LinkKind::Grpc, Visibility::Public, true).await;
+    let mut host = Connected::start(Visibility::Public, true).await;
     for _ in 0..100 {
         host.connection
             .send(&mut host.device, b"no json".to_vec())
@@ -237,7 +236,7 @@ async fn the_hundred_and_first_malformed_message_closes_the_socket() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_device_that_pushes_itself_out_again_and_again_is_told_to_wait() {
-    let host = Connected::start(LinkKind::Grpc, Visibility::Public, true).await;
+    let host = Connected::start(Visibility::Public, true).await;
     let device = host.device.device().clone();
     let mut open = Vec::new();
     let told = loop {
@@ -257,7 +256,7 @@ async fn a_device_that_pushes_itself_out_again_and_again_is_told_to_wait() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_of_sixteen_mebibytes_is_taken_and_one_byte_more_is_not() {
-    let mut host = Connected::start(LinkKind::Grpc, Visibility::Public, true).await;
+    let mut host = Connected::start(Visibility::Public, true).await;
     let padded = |bytes: usize| {
         let mut message = br#"{"type":"other","pad":""#.to_vec();
         message.resize(bytes - 2, b'x');
@@ -290,7 +289,7 @@ async fn a_message_of_sixteen_mebibytes_is_taken_and_one_byte_more_is_not() {
 /// A peer that asks for much and reads nothing holds up nobody.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_that_never_reads_hurts_nobody_else() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let (account, space) = found(Visibility::Public);
     kit.carry(&space).await;
     let mut writer = kit.device(&account, &space, true);
@@ -336,7 +335,7 @@ async fn a_peer_that_never_reads_hurts_nobody_else() {
 /// The first thing a client hears is that the host shows no account.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_says_an_empty_who_and_then_its_hello() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let (account, space) = found(Visibility::Private);
     kit.carry(&space).await;
     let mut device = kit.device(&account, &space, true);

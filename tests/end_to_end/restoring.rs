@@ -26,7 +26,7 @@ pub fn lose_the_database(kit: &Kit) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_database_comes_back_from_the_bucket_and_serves_at_once() {
-    comes_back(Kit::start(LinkKind::Channel).await).await;
+    comes_back(Kit::start().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -100,7 +100,7 @@ async fn comes_back(mut kit: Kit) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_with_a_lost_database_refuses_to_start_until_it_is_restored() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     for _ in 0..2 {
         kit.carry(&found(Visibility::Public).1).await;
     }
@@ -128,7 +128,7 @@ async fn a_host_with_a_lost_database_refuses_to_start_until_it_is_restored() {
 
 /// A host that holds a space with one note, and was stopped.
 async fn stopped_with_a_note() -> (Kit, Account, Space) {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let (account, space) = found(Visibility::Public);
     kit.carry(&space).await;
     let mut device = kit.device(&account, &space, true);

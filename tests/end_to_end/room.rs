@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use holdfast::admin_client::AdminClient;
-use holdfast::roles::LinkKind;
 use hyper::Method;
 use serde_json::{Value, json};
 use testkit::eventually;
@@ -44,7 +43,7 @@ async fn refuses_a_file(device: &Path, content: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_takes_too_much_hears_of_it_and_makes_room_by_deleting() {
     let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
+    let mut kit = Kit::start_with(&flags).await;
     let url = format!("http://{}", kit.host().listening());
     let temporary = tempfile::tempdir().unwrap();
     let device = temporary.path().join("device");

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use holdfast::roles::LinkKind;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
@@ -42,7 +41,7 @@ fn segments(folder: &Path) -> Vec<Vec<Value>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn everything_acknowledged_is_in_the_bucket_after_a_stop() {
-    let kit = Kit::start(LinkKind::Channel).await;
+    let kit = Kit::start().await;
     let bucket = kit.bucket();
     everything_gets_to(&bucket, kit).await;
 }
@@ -104,7 +103,7 @@ async fn with_bucket_on(server: &S3Server, secret: &tempfile::NamedTempFile) -> 
         &format!("--bucket-key-id={}", OWNER.0),
         &format!("--bucket-secret-file={}", secret.path().display()),
     ];
-    let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
+    let mut kit = Kit::start_with(&flags).await;
     kit.secret(OWNER.1);
     kit
 }
@@ -147,7 +146,7 @@ async fn everything_gets_to(bucket: &Path, mut kit: Kit) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_written_gets_to_the_bucket_by_age() {
-    let mut kit = Kit::start_with(LinkKind::Channel, &["--bucket-flush-after-seconds", "1"]).await;
+    let mut kit = Kit::start_with(&["--bucket-flush-after-seconds", "1"]).await;
     let (account, space) = found(Visibility::Public);
     kit.carry(&space).await;
     let mut device = kit.device(&account, &space, false);
@@ -170,7 +169,7 @@ async fn what_was_written_gets_to_the_bucket_by_age() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_bucket_lists_the_spaces_that_are_held() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let (_, space) = found(Visibility::Public);
     kit.carry(&space).await;
     let document = kit

@@ -1,6 +1,5 @@
 //! A running host serves shallow sets (05 §5.1).
 
-use holdfast::roles::LinkKind;
 use member::randomness::SystemRandomness;
 use member::raw::{RawHello, RawSocket, Upgrade, What};
 use minca_record::constitution::Visibility;
@@ -31,7 +30,7 @@ async fn request(socket: &mut RawSocket, payload: Value, is_answer: fn(&Value) -
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_shallow_set_is_the_first_and_current_version_before_and_after_a_restart() {
-    let mut kit = Kit::start(LinkKind::Grpc).await;
+    let mut kit = Kit::start().await;
     let (account, space) = found(Visibility::Public);
     kit.carry(&space).await;
     let mut writer = kit.device(&account, &space, true);

@@ -24,7 +24,7 @@ async fn get(kit: &Kit, target: &str, signed: Option<&str>) -> HttpAnswer {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_device_learns_whom_it_asks_and_that_it_has_no_subscription() {
     let flags = ["--hosting-enabled", "true", "--hosting-free", "true"];
-    let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
+    let mut kit = Kit::start_with(&flags).await;
     let described = get(&kit, "/.well-known/minca-host", None).await;
     let described = DescribedHost::read(&described.body).unwrap();
     assert_eq!(described.did, kit.host().did());
@@ -50,7 +50,7 @@ async fn a_device_learns_whom_it_asks_and_that_it_has_no_subscription() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_without_subscriptions_has_no_such_paths() {
-    let kit = Kit::start_with(LinkKind::Channel, &["--hosting-enabled=false"]).await;
+    let kit = Kit::start_with(&["--hosting-enabled=false"]).await;
     for path in ["/.well-known/minca-host", "/host/subscriptions/any"] {
         assert_eq!(get(&kit, path, None).await.status, 426);
     }

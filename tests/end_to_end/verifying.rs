@@ -42,7 +42,7 @@ pub async fn sync(kit: &Kit, device: &mut Replica) {
 /// Notes, some edited, retained or deleted, before and after they were in the bucket; a
 /// member that comes, writes and is removed; a collection that is defined.
 async fn fill(visibility: Visibility, notes: usize) -> Stopped {
-    let mut filled = fill_at(Kit::start(LinkKind::Channel).await, visibility, notes).await;
+    let mut filled = fill_at(Kit::start().await, visibility, notes).await;
     filled.kit.stop().await;
     filled
 }
@@ -167,7 +167,7 @@ async fn a_host_on_postgres_is_verified_beside_it_and_mended_once_it_is_stopped(
     let url = server.url();
     let options = PostgresOptions::new(&url, 2, WAIT).unwrap();
     migrate(&options, Some(4)).await.unwrap();
-    let kit = Kit::start_with(LinkKind::Channel, &["--store-url", &url]).await;
+    let kit = Kit::start_with(&["--store-url", &url]).await;
     let mut filled = fill_at(kit, Visibility::Private, 40).await;
     let folder = tempfile::tempdir().unwrap();
     let bucket = filled.kit.bucket();

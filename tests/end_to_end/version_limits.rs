@@ -1,7 +1,6 @@
 //! The largest, deepest and most unusual valid versions are stored, served, flushed and restored.
 
 use holdfast::restore;
-use holdfast::roles::LinkKind;
 use member::replica::{Replica, Write};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
@@ -15,7 +14,7 @@ use crate::restoring::lose_the_database;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extreme_versions_round_trip_through_sqlite_and_the_bucket() {
-    let mut kit = Kit::start(LinkKind::Grpc).await;
+    let mut kit = Kit::start().await;
     let (writer, versions) = upload(&mut kit).await;
     assert_served(&mut kit, &writer, &versions, false).await;
     kit.stop().await;
@@ -32,7 +31,7 @@ async fn extreme_versions_round_trip_through_sqlite_and_the_bucket() {
 async fn extreme_versions_round_trip_through_postgres() {
     let server = Server::start();
     divide(&server, 1).await;
-    let mut kit = Kit::start_with(LinkKind::Channel, &["--store-url", &server.url()]).await;
+    let mut kit = Kit::start_with(&["--store-url", &server.url()]).await;
     let (writer, versions) = upload(&mut kit).await;
     kit.stop().await;
     kit.restart().await;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use holdfast::roles::LinkKind;
 use holdfast::space_file;
 use hosting::subscription::{Carry, Subscription, SubscriptionId};
 use minca_record::constitution::Visibility;
@@ -30,7 +29,7 @@ pub struct Known {
 }
 
 pub async fn known() -> Known {
-    let mut kit = Kit::start_with(LinkKind::Channel, &["--hosting-enabled", "true"]).await;
+    let mut kit = Kit::start_with(&["--hosting-enabled", "true"]).await;
     kit.stop().await;
     let [carry_space, carried, waiting] = [(); 3].map(|()| new_space());
     let store = SqliteStore::open(&kit.config().data).await.unwrap();

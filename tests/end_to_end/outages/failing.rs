@@ -3,7 +3,6 @@
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use holdfast::roles::LinkKind;
 use member::client::Connection;
 use member::identity::Account;
 use member::replica::Replica;
@@ -55,7 +54,7 @@ impl Failing {
             "--lease-seconds=5",
             "--store-connections=8",
         ];
-        let mut kit = Kit::start_with(LinkKind::Channel, &flags).await;
+        let mut kit = Kit::start_with(&flags).await;
         kit.secret(url);
         let (account, space) = found(Visibility::Private);
         kit.carry(&space).await;

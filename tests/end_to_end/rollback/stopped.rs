@@ -165,7 +165,7 @@ async fn stale_rows_neither_delete_nor_hide_objects() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_members_and_removed_spaces_stay_removed() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     let (account, space) = found(Visibility::Private);
     let (_, removed) = found(Visibility::Public);
     kit.carry(&space).await;
@@ -205,7 +205,7 @@ async fn removed_members_and_removed_spaces_stay_removed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscription_made_after_the_backup_is_recovered() {
-    let mut kit = Kit::start(LinkKind::Channel).await;
+    let mut kit = Kit::start().await;
     back_up(&kit).await;
     let folder = tempfile::tempdir().unwrap();
     let device = folder.path().join("device");
