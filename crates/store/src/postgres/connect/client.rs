@@ -32,6 +32,8 @@ impl Client for PgListener {
             .max_lifetime(None)
             .idle_timeout(None)
             .acquire_slow_threshold(Duration::MAX)
+            // Otherwise sqlx pings a broken connection and logs a warning.
+            .after_release(|_, _| Box::pin(async { Ok(false) }))
             .connect_lazy_with(options.clone());
         let mut listener = PgListener::connect_with(&pool).await?;
         // The options are valid for one login: reconnecting is the connector's job.
