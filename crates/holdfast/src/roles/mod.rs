@@ -191,12 +191,15 @@ impl Host {
         if let Some(front) = self.front.take_if(|_| is_stale) {
             front.stop().await;
         }
-        let is_complete = match self.worker {
-            Some(worker) => worker.stop().await,
+        let is_complete = match &self.worker {
+            Some(worker) => worker.hand_over().await,
             None => true,
         };
         if let Some(front) = self.front {
             front.stop().await;
+        }
+        if let Some(worker) = self.worker {
+            worker.close_link().await;
         }
         self.operator.stop().await;
         self.services.stop().await;

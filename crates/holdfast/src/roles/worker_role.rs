@@ -90,15 +90,18 @@ impl WorkerRole {
         self.worker.has_failed() || self.link.as_ref().is_some_and(LinkServer::has_failed)
     }
 
-    /// The link closes last, so that the final acknowledgements reach the front-ends.
-    pub(super) async fn stop(self) -> bool {
-        if let Some(jobs) = self.leader_jobs {
+    /// Stops the worker while the link is up. See [`Worker::stop`].
+    pub(super) async fn hand_over(&self) -> bool {
+        if let Some(jobs) = &self.leader_jobs {
             jobs.stop().await;
         }
-        let is_complete = self.worker.stop().await;
+        self.worker.stop().await
+    }
+
+    /// Delivers the final acknowledgements to the front-ends, then closes the port.
+    pub(super) async fn close_link(self) {
         if let Some(link) = self.link {
             link.stop().await;
         }
-        is_complete
     }
 }
