@@ -34,7 +34,8 @@ pub const WAIT: Duration = Duration::from_secs(20);
 
 /// What is listened to: everything a host says, at every level. The client's own
 /// WebSocket code and the bucket's server, which no host runs, say what they are sent.
-pub const HEARD: &str = "trace,tungstenite=off,tokio_tungstenite=off,s3s=off,s3s_fs=off";
+/// `h2` logs many lines per frame of the link, which slows file transfers.
+pub const HEARD: &str = "trace,h2=info,tungstenite=off,tokio_tungstenite=off,s3s=off,s3s_fs=off";
 
 /// `TEST_LINK=grpc` or `channel` selects the link of every host. By default, a [`Kit`] uses gRPC and
 /// a spawned process uses a channel, so that one run covers both.

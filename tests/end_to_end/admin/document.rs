@@ -24,8 +24,8 @@ fn given(operation: &str, space: &Space, carried: &NewSpace, worker: &str) -> (S
         "subscription" | "unset_quota" => (SUBSCRIPTION.to_owned(), Value::Null),
         "set_quota" => (SUBSCRIPTION.to_owned(), json!({ "bytes": 5 })),
         "set_paid_until" => (SUBSCRIPTION.to_owned(), json!({ "at": 4_000_000_000_u64 })),
-        "carried" | "flush" | "pause" | "go_on" | "subscriptions" | "suspended" | "sweep"
-        | "audit" | "openapi" => (String::new(), Value::Null),
+        "carried" | "flush" | "pause" | "resume_bucket" | "subscriptions" | "suspended"
+        | "sweep" | "audit" | "openapi" => (String::new(), Value::Null),
         _ => panic!("say here what {operation} is called with"),
     }
 }
