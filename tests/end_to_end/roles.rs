@@ -188,7 +188,8 @@ async fn a_cluster_is_served_administered_and_restored_without_a_writable_disk()
     std::fs::write(&token, "a-token-of-another-host").unwrap();
     assert!(run(unused, &remote, false).contains("rejected the token"));
     assert!(run(nodes[0], "doctor", true).contains("workers: 2, all reachable"));
-    for command in ["bucket pause", "bucket resume", "verify"] {
+    let [suspend, resume] = ["suspend", "resume"].map(|verb| format!("admin {verb} {id}"));
+    for command in ["bucket pause", "bucket resume", &suspend, "verify", &resume] {
         run(nodes[1], command, true);
     }
     for command in ["restore", "verify --repair"] {

@@ -166,7 +166,15 @@ impl Verifier<'_> {
 
     /// Reads in the order in which a worker removes a space: row, pending change, document.
     async fn is_unknown(&self, space: &ContentId) -> Result<bool> {
-        if self.store().door(space).await?.is_some() || self.is_document_pending(space).await? {
+        // A suspended space is not served, but stays listed while it is referenced.
+        let state = self
+            .database
+            .hosting()
+            .why_held(space)
+            .await?
+            .unwrap_or_default();
+        let is_referenced = state.by_operator || state.asked.iter().any(|(_, waits)| !waits);
+        if state.is_held || is_referenced || self.is_document_pending(space).await? {
             return Ok(false);
         }
         match self.bucket.get_carried(space).await {
