@@ -1,5 +1,5 @@
-//! Coming to a space nobody has open, over SQLite: the first hello, and a session over a
-//! collection of a million items with one difference. Only the host's part is timed.
+//! Latency of a closed space on SQLite: the first hello, and reconciling a million items with one
+//! difference. Only the host's work is timed.
 
 #![allow(
     clippy::print_stdout,
@@ -36,7 +36,7 @@ const LACKING: u64 = 654_321;
 const PER_COMMIT: u64 = 20_000;
 const ROUNDS: usize = 9;
 const PEERS: u64 = 1_000;
-/// Names the folder in which only sessions are to be measured.
+/// If set, only session memory is measured, on the database in this folder.
 const SESSIONS_IN: &str = "HOLDFAST_BENCH_SESSIONS_IN";
 const NAME: &str = "app.note";
 const AN_HOUR: Duration = Duration::from_secs(3_600);
@@ -69,30 +69,34 @@ async fn measure() {
         let mut host = Host::open(folder.path(), &wide).await;
         host.join(1, key(3).did()).await;
         assert_eq!(host.items_read + host.runs_read, 0);
-        hellos.push(host.took);
+        hellos.push(host.elapsed);
         host.store.close().await;
     }
     compare("a hello of 100000 versions in 50 collections", hellos, 5.0);
 
     let peer: SortedItems = (0..ITEMS).filter(|n| *n != LACKING).map(item).collect();
-    for host_asks in [false, true] {
+    for host_initiates in [false, true] {
         let mut times = Vec::new();
         let mut read = (0, 0);
         for _ in 0..ROUNDS {
             let mut host = Host::open(folder.path(), &large).await;
-            host.join(1, peer_did(host_asks)).await;
-            if host_asks {
-                host.ask_of(&peer).await;
+            host.join(1, peer_did(host_initiates)).await;
+            if host_initiates {
+                host.run_as_initiator(&peer).await;
             } else {
-                host.answer_to(&peer).await;
+                host.run_as_responder(&peer).await;
             }
-            times.push(host.took);
+            times.push(host.elapsed);
             read = (host.items_read, host.runs_read);
             host.store.close().await;
         }
-        let who = if host_asks { "asking" } else { "answering" };
+        let label = if host_initiates {
+            "asking"
+        } else {
+            "answering"
+        };
         compare(
-            &format!("{who}, one different of {ITEMS} items"),
+            &format!("{label}, one different of {ITEMS} items"),
             times,
             20.0,
         );
@@ -100,7 +104,7 @@ async fn measure() {
         let ratio = items as f64 / 5_000.0;
         println!("  {items} items read, {ratio:.2} of the bar, 5000; and {runs} runs");
     }
-    // A process of its own, where no memory is left from what went before.
+    // A fresh process, so that earlier allocations do not affect the measurement.
     let mut sessions = Command::new(std::env::current_exe().unwrap());
     let status = sessions.env(SESSIONS_IN, folder.path()).status().unwrap();
     assert!(status.success());
@@ -110,19 +114,19 @@ fn large() -> Constitution {
     space(&[&key(1)], &[])
 }
 
-/// What a session that waits for its peer takes of memory.
+/// Measures the memory of a session that waits for its peer.
 async fn sessions(folder: &Path) {
     let mut host = Host::open(folder, &large()).await;
     host.join(1, peer_did(true)).await;
-    host.hear(1, hello()).await;
+    host.receive(1, hello()).await;
     let before = resident();
     let dids = (3_000..).map(|n| key(n).did()).filter(|did| *did > node());
     for (peer, did) in (2..).zip(dids.take(PEERS as usize)) {
         host.join(peer, did).await;
-        host.hear(peer, hello()).await;
+        host.receive(peer, hello()).await;
     }
-    assert_eq!(host.said.len() as u64, PEERS + 1, "a session with each");
-    host.said.clear();
+    assert_eq!(host.outbox.len() as u64, PEERS + 1, "a session with each");
+    host.outbox.clear();
     let each = resident().saturating_sub(before) as f64 / PEERS as f64 / 1024.0;
     println!(
         "a session under way: {each:.1} KiB, {:.2} of the bar, 64 KiB",
@@ -130,22 +134,22 @@ async fn sessions(folder: &Path) {
     );
 }
 
-/// Of several times the best and the median: what else the machine does is in the second.
-fn compare(what: &str, mut times: Vec<Duration>, bar: f64) {
+/// Prints the best time, and the median, which includes noise from other processes.
+fn compare(label: &str, mut times: Vec<Duration>, bar: f64) {
     times.sort_unstable();
     let (best, median) = (times[0], times[times.len() / 2]);
     let ratio = best.as_secs_f64() * 1e3 / bar;
-    println!("{what}: {best:.2?} (median {median:.2?}), {ratio:.2} of the bar, {bar} ms");
+    println!("{label}: {best:.2?} (median {median:.2?}), {ratio:.2} of the bar, {bar} ms");
 }
 
 fn node() -> Did {
     key(900).did()
 }
 
-/// Whoever's DID sorts first asks.
-fn peer_did(host_asks: bool) -> Did {
+/// The side whose DID sorts first initiates.
+fn peer_did(host_initiates: bool) -> Did {
     let mut dids = (2_000..).map(|n| key(n).did());
-    dids.find(|did| (*did > node()) == host_asks).unwrap()
+    dids.find(|did| (*did > node()) == host_initiates).unwrap()
 }
 
 fn hello() -> Message {
@@ -164,7 +168,7 @@ fn item(number: u64) -> Item {
     }
 }
 
-/// Making a key costs more than all else of a row.
+/// Cached, because deriving a key costs more than the rest of a row.
 static ROOT: LazyLock<Did> = LazyLock::new(|| key(1).did());
 
 fn row(number: u64, collection: &str) -> VersionRow {
@@ -225,10 +229,10 @@ struct Host {
     store: SqliteStore,
     space: ContentId,
     engine: Engine,
-    took: Duration,
-    /// What it said of reconciling.
-    said: Vec<Message>,
-    /// Versions it found a peer to lack.
+    elapsed: Duration,
+    /// The reconciliation messages sent.
+    outbox: Vec<Message>,
+    /// The versions that the peer was found to lack.
     found: Vec<ContentId>,
     items_read: usize,
     runs_read: usize,
@@ -238,7 +242,7 @@ impl Host {
     async fn open(folder: &Path, constitution: &Constitution) -> Host {
         let store = SqliteStore::open(folder).await.unwrap();
         let space = constitution.id();
-        let begun = Instant::now();
+        let started = Instant::now();
         let opened = store.open(&space).await.unwrap().unwrap();
         let judge = Judge::open(constitution.clone(), &opened.access).unwrap();
         let engine = Engine::new(
@@ -250,11 +254,11 @@ impl Host {
             EngineConfig::default(),
         );
         Host {
-            took: begun.elapsed(),
+            elapsed: started.elapsed(),
             store,
             space,
             engine,
-            said: Vec::new(),
+            outbox: Vec::new(),
             found: Vec::new(),
             items_read: 0,
             runs_read: 0,
@@ -270,7 +274,7 @@ impl Host {
         self.event(joined).await;
     }
 
-    async fn hear(&mut self, peer: u64, message: Message) {
+    async fn receive(&mut self, peer: u64, message: Message) {
         self.event(Event::Message {
             peer: PeerId(peer),
             message: PeerMessage::Sync(message),
@@ -280,7 +284,7 @@ impl Host {
     }
 
     async fn event(&mut self, event: Event) {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut events = vec![event];
         let mut sent = Vec::new();
         while let Some(event) = events.pop() {
@@ -326,13 +330,13 @@ impl Host {
                         events.push(Event::Room { peer, bytes });
                         sent.push(message);
                     }
-                    // What a session found is to be sent, which isn't measured.
+                    // Sending the missing versions is not measured.
                     Effect::Read { wanted, .. } => self.found.extend(wanted.versions),
                     _ => {}
                 }
             }
         }
-        self.took += begun.elapsed();
+        self.elapsed += started.elapsed();
         for message in sent {
             let envelope = Envelope::read(Frame::Binary(&message)).unwrap().unwrap();
             if envelope.kind != Kind::Sync {
@@ -340,17 +344,17 @@ impl Host {
             }
             let message = Message::read(envelope.payload).unwrap();
             if matches!(message, Message::Reconcile(_) | Message::Reconciled(_)) {
-                self.said.push(message);
+                self.outbox.push(message);
             }
         }
     }
 
-    /// A whole session in which a peer asks.
-    async fn answer_to(&mut self, peer: &SortedItems) {
+    /// Runs a session that the peer initiates.
+    async fn run_as_responder(&mut self, peer: &SortedItems) {
         let mut next = Some(initiate(peer).unwrap());
         let mut needed = Vec::new();
         while let Some(message) = next.take() {
-            self.hear(
+            self.receive(
                 1,
                 Message::Reconcile(Reconcile {
                     id: RequestId::from(1),
@@ -363,7 +367,7 @@ impl Host {
             let Some(Message::Reconciled(Reconciled {
                 says: Says::Message(answer),
                 ..
-            })) = self.said.pop()
+            })) = self.outbox.pop()
             else {
                 panic!("no answer");
             };
@@ -376,16 +380,16 @@ impl Host {
         assert_eq!(needed, [item(LACKING).id]);
     }
 
-    /// A whole session in which the host asks.
-    async fn ask_of(&mut self, peer: &SortedItems) {
-        self.hear(1, hello()).await;
-        while let Some(Message::Reconcile(reconcile)) = self.said.pop() {
+    /// Runs a session that the host initiates.
+    async fn run_as_initiator(&mut self, peer: &SortedItems) {
+        self.receive(1, hello()).await;
+        while let Some(Message::Reconcile(reconcile)) = self.outbox.pop() {
             let message = reconcile.message.unwrap();
             let mut responder = Responder::new(message, FrameLimit::SYNC).unwrap();
             let ResponderStep::Done(answer) = responder.step(peer) else {
                 panic!("all is in memory");
             };
-            self.hear(
+            self.receive(
                 1,
                 Message::Reconciled(Reconciled {
                     id: reconcile.id,
@@ -398,7 +402,7 @@ impl Host {
     }
 }
 
-/// Bytes of this process in memory.
+/// Resident set size in bytes.
 fn resident() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));

@@ -1,9 +1,8 @@
-//! What a store takes of the disk for what it was given: rows, indexes and all, by bytes of
-//! canonical JSON. First in batches of one space; then pushed one by one, in many spaces side
-//! by side, with what the database tidies up by itself meanwhile.
+//! Disk usage, including indexes, per byte of canonical JSON: for batches in one space, and for
+//! single pushes across many spaces with the database's automatic maintenance running.
 //!
-//! `cargo bench -p worker --bench disk [PUSHES]`. The logs that the databases write ahead are
-//! left out: they grow to a size of their own and stay there.
+//! `cargo bench -p worker --bench disk [PUSHES]`. Write-ahead logs are excluded, because their size
+//! is bounded independently of the data.
 
 #![allow(
     clippy::print_stdout,
@@ -33,39 +32,38 @@ use testkit::postgres_server::Server;
 
 const AN_HOUR: Duration = Duration::from_secs(3_600);
 const WRITER: [u8; 16] = [7; 16];
-/// Versions taken in by batches.
+/// Versions ingested in batches.
 const BATCHED: usize = 100_000;
 const PER_BATCH: usize = 200;
-/// Spaces that pushes go to in turn, one of each in a commit.
+/// Each commit contains one push to each of these spaces.
 const SPACES: usize = 64;
 const PUSHES: usize = 1_000_000;
-/// Versions in a segment, about as many as fit.
+/// About one full segment.
 const PER_SEGMENT: usize = 800;
-/// Text in a body.
-const WORDS: usize = 300;
+const BODY_BYTES: usize = 300;
 const BAR: f64 = 1.8;
-/// What pushes may take of what batches do.
+/// The maximum disk usage of single pushes relative to batches.
 const PUSHES_BAR: f64 = 1.3;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let count = std::env::args().skip(1).find(|text| text != "--bench");
     let pushes: usize = count.map_or(PUSHES, |text| text.parse().unwrap());
-    let given = Given::new();
+    let template = Template::new();
     println!(
         "versions of {} bytes, notes with them; {BATCHED} in batches of {PER_BATCH}, {pushes} one by one",
-        given.bytes
+        template.bytes
     );
 
     let mut each = Vec::new();
     for (name, single) in [("in batches", false), ("one by one", true)] {
         let folder = tempfile::tempdir().unwrap();
         let store = SqliteStore::open(folder.path()).await.unwrap();
-        let empty = files_in(folder.path());
-        let count = take_in(&store, &given, single.then_some(pushes)).await;
+        let empty = folder_bytes(folder.path());
+        let count = ingest(&store, &template, single.then_some(pushes)).await;
         store.close().await;
-        let used = files_in(folder.path()) - empty;
-        each.push(tell("SQLite", name, used, count * given.bytes));
+        let used = folder_bytes(folder.path()) - empty;
+        each.push(report("SQLite", name, used, count * template.bytes));
     }
     compare(&each);
 
@@ -75,52 +73,52 @@ async fn main() {
         let options = PostgresOptions::new(&server.url(), 4, AN_HOUR).unwrap();
         migrate(&options, Some(1)).await.unwrap();
         let store = PostgresStore::open(&options).await.unwrap();
-        let empty = database(&server).await;
-        let count = take_in(&store, &given, single.then_some(pushes)).await;
+        let empty = database_bytes(&server).await;
+        let count = ingest(&store, &template, single.then_some(pushes)).await;
         store.close().await;
-        let used = database(&server).await - empty;
-        each.push(tell("Postgres", name, used, count * given.bytes));
+        let used = database_bytes(&server).await - empty;
+        each.push(report("Postgres", name, used, count * template.bytes));
     }
     compare(&each);
 }
 
-fn tell(store: &str, how: &str, used: usize, given: usize) -> f64 {
-    let ratio = used as f64 / given as f64;
+fn report(store: &str, how: &str, used: usize, input: usize) -> f64 {
+    let ratio = used as f64 / input as f64;
     println!(
         "{store}, {how}: {} MB for {} MB, {ratio:.2} bytes a byte",
         used / 1_000_000,
-        given / 1_000_000
+        input / 1_000_000
     );
     ratio
 }
 
 fn compare(each: &[f64]) {
-    for (what, ratio, bar) in [
+    for (label, ratio, bar) in [
         ("a byte in batches", each[0], BAR),
         ("one by one, of that", each[1] / each[0], PUSHES_BAR),
     ] {
         let verdict = if ratio <= bar { "met" } else { "MISSED" };
-        println!("  {what}: {ratio:.2}, bar {bar}: {verdict}");
+        println!("  {label}: {ratio:.2}, bar {bar}: {verdict}");
     }
 }
 
-/// The version all others are made after: what they say differs in their ids and keys alone,
-/// since neither database packs rows of this size.
-struct Given {
+/// The template for all versions. They can share content, because neither database compresses rows
+/// of this size.
+struct Template {
     space: Constitution,
     row: VersionRow,
     owner: String,
     bytes: usize,
 }
 
-impl Given {
-    fn new() -> Given {
+impl Template {
+    fn new() -> Template {
         let space = space(&[&key(1)], &[]);
         let account = key(100);
         let mut device = Pen::new(key(90), &space);
         let owner = owner_of(&account.did().to_string());
         let note = pen::note(&account, &device.did, "/");
-        let words = "x".repeat(WORDS);
+        let words = "x".repeat(BODY_BYTES);
         let version = device.write_with(&Draft::first("", &words), |version| {
             version.insert("key", format!("{owner}.{:09}", 0));
             version.insert("proof", note);
@@ -141,7 +139,7 @@ impl Given {
             proof: parts.proof.clone(),
             body: parts.body.clone(),
         };
-        Given {
+        Template {
             space,
             row,
             owner,
@@ -174,12 +172,12 @@ impl Given {
     }
 }
 
-/// Commits what is given and has it in segments, as a host does; `pushes` one by one, else
-/// in batches. How many there were comes back.
-async fn take_in(store: &dyn Store, given: &Given, pushes: Option<usize>) -> usize {
+/// Commits versions and records their segments, singly if `pushes` is set and otherwise in batches.
+/// Returns the number of versions.
+async fn ingest(store: &dyn Store, template: &Template, pushes: Option<usize>) -> usize {
     let taken = store.take_lease(Shard(0), Holder([1; 16]), AN_HOUR).await;
     let TakeLease::Taken(lease) = taken.unwrap() else {
-        panic!("the shard is somebody else's");
+        panic!("the lease is already held");
     };
     let (spaces, each) = match pushes {
         Some(_) => (SPACES, 1),
@@ -191,7 +189,7 @@ async fn take_in(store: &dyn Store, given: &Given, pushes: Option<usize>) -> usi
     for id in &ids {
         let new = NewSpace {
             space: *id,
-            constitution: given.space.canonical(),
+            constitution: template.space.canonical(),
             read_key: None,
         };
         store.carry(&lease, &new).await.unwrap();
@@ -205,7 +203,7 @@ async fn take_in(store: &dyn Store, given: &Given, pushes: Option<usize>) -> usi
             .iter()
             .map(|space| SpaceBatch {
                 space: *space,
-                batch: given.batch(round * each, each).into(),
+                batch: template.batch(round * each, each).into(),
             })
             .collect();
         let answers = store.commit(&lease, &batches).await.unwrap();
@@ -246,8 +244,7 @@ async fn segment(
     store.record_segment(lease, space, &segment).await.unwrap();
 }
 
-/// Bytes of the files in a folder.
-fn files_in(folder: &Path) -> usize {
+fn folder_bytes(folder: &Path) -> usize {
     let files = std::fs::read_dir(folder).unwrap().flatten();
     let sizes = files
         .filter(|file| !file.file_name().to_string_lossy().ends_with("-wal"))
@@ -255,8 +252,7 @@ fn files_in(folder: &Path) -> usize {
     sizes.sum()
 }
 
-/// Bytes of the one database.
-async fn database(server: &Server) -> usize {
+async fn database_bytes(server: &Server) -> usize {
     let mut connection = PgConnection::connect(&server.url()).await.unwrap();
     let size: i64 = sqlx::query_scalar("SELECT pg_database_size(current_database())")
         .fetch_one(&mut connection)

@@ -1,5 +1,5 @@
-//! Opening a closed space for a first peer, until its hello is answered: sums and access
-//! versions are read, no record.
+//! Time from opening a closed space to answering its first hello. This reads sums and access
+//! versions, but no records.
 
 #![allow(
     clippy::print_stdout,
@@ -26,7 +26,7 @@ use testkit::postgres_server::Server;
 const ROUNDS: usize = 25;
 const PER_MESSAGE: usize = 200;
 
-/// A space as it was when it was closed.
+/// The contents of a closed space.
 struct Case {
     name: &'static str,
     members: u64,
@@ -73,7 +73,7 @@ async fn main() {
             let lease = host::carry(store, &space).await;
             let mut host = Host::open(store, &lease, space.id()).await;
             for message in &messages {
-                host.hear(message).await;
+                host.receive(message).await;
             }
             assert_eq!(host.stored, case.members as usize + case.records);
             drop(host);
@@ -93,21 +93,21 @@ async fn main() {
     }
 }
 
-/// From nothing in memory to the answer to the first hello, that of a device that has nothing.
+/// Times a cold open up to the reply to an empty device's hello.
 async fn open(store: &dyn Store, lease: &Lease, space: &Constitution) -> Duration {
     let hello = write_sync(&key(90).did(), |out| {
         write_hello(out, &Holds::All, [], false);
     });
     let start = Instant::now();
     let mut host = Host::open(store, lease, space.id()).await;
-    let before = host.said.len();
-    host.hear(&hello).await;
-    let took = start.elapsed();
-    assert_eq!(host.said.len(), before + 1, "one answer");
-    took
+    let before = host.outbox.len();
+    host.receive(&hello).await;
+    let elapsed = start.elapsed();
+    assert_eq!(host.outbox.len(), before + 1, "one answer");
+    elapsed
 }
 
-/// What fills the space.
+/// The messages that populate the space.
 fn messages(case: &Case, space: &Constitution) -> Vec<Vec<u8>> {
     let mut pen = Pen::new(key(1), space);
     let mut seen = Vec::new();

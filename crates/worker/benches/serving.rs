@@ -1,6 +1,5 @@
-//! Answering a `want`, over SQLite: what a peer is charged for versions and for their bytes
-//! (`micros_per_version`, `bytes_per_micro_served`); and for the items that comparing reads
-//! (`items_per_micro`).
+//! Calibrates the cost model on SQLite: serving a `want` (`micros_per_version`,
+//! `bytes_per_micro_served`) and reading items for reconciliation (`items_per_micro`).
 
 #![allow(
     clippy::print_stdout,
@@ -24,7 +23,7 @@ use minca_sync::shallow::Depth;
 use store::{SqliteStore, Store};
 use testkit::pen::{Draft, Pen, id_of, key, space};
 
-/// Versions in a `want`, and how often it is asked.
+/// Versions per `want`.
 const PER_WANT: usize = 200;
 const ROUNDS: u32 = 200;
 
@@ -46,17 +45,17 @@ async fn main() {
         let message = write_sync(&pen.did, |out| {
             write_versions(out, None, written.iter().map(Vec::as_slice));
         });
-        host.hear(&message).await;
+        host.receive(&message).await;
         let ids: Vec<ContentId> = versions.iter().map(id_of).collect();
         let want = write_sync(&pen.did, |out| write_want(out, RequestId::from(1), &ids));
-        host.said.clear();
-        let begun = Instant::now();
+        host.outbox.clear();
+        let started = Instant::now();
         for _ in 0..ROUNDS {
-            host.hear(&want).await;
+            host.receive(&want).await;
         }
-        let micros = begun.elapsed().as_secs_f64() * 1e6 / f64::from(ROUNDS);
-        assert_eq!(host.said.len(), ROUNDS as usize);
-        measured.push((micros, host.said[0].len() as f64));
+        let micros = started.elapsed().as_secs_f64() * 1e6 / f64::from(ROUNDS);
+        assert_eq!(host.outbox.len(), ROUNDS as usize);
+        measured.push((micros, host.outbox[0].len() as f64));
     }
     let [(small, few), (large, many)] = measured[..] else {
         return;
@@ -77,16 +76,16 @@ async fn main() {
         let message = write_sync(&pen.did, |out| {
             write_versions(out, None, versions.iter().map(Vec::as_slice));
         });
-        host.hear(&message).await;
+        host.receive(&message).await;
     }
     let mut read = 0;
-    let begun = Instant::now();
+    let started = Instant::now();
     for _ in 0..ROUNDS {
         let items = store
             .items(&space.id(), "app.note", Depth::Full, &[Span::ALL])
             .await;
         read += items.unwrap()[0].len();
     }
-    let items_per_micro = read as f64 / (begun.elapsed().as_secs_f64() * 1e6);
+    let items_per_micro = read as f64 / (started.elapsed().as_secs_f64() * 1e6);
     println!("items read: {items_per_micro:.1} in a \u{b5}s");
 }

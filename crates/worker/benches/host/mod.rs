@@ -1,4 +1,4 @@
-//! One space at a host, everything in one thread, over a store that is a real one.
+//! A single-threaded host for one space, on a real store.
 
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ use testkit::pen::key;
 
 pub const AN_HOUR: Duration = Duration::from_secs(3_600);
 
-/// Takes the store's one shard and has the space carried.
+/// Acquires the store's only shard and hosts the space.
 pub async fn carry(store: &dyn Store, constitution: &Constitution) -> Lease {
     let taken = store.take_lease(Shard(0), Holder([1; 16]), AN_HOUR).await;
     let TakeLease::Taken(lease) = taken.unwrap() else {
-        panic!("the shard is somebody else's");
+        panic!("the lease is already held");
     };
     let new = NewSpace {
         space: constitution.id(),
@@ -40,11 +40,11 @@ pub struct Host<'a> {
     /// Versions it committed.
     pub stored: usize,
     /// Messages it sent.
-    pub said: Vec<Bytes>,
+    pub outbox: Vec<Bytes>,
 }
 
 impl<'a> Host<'a> {
-    /// Opens the space for a first peer, which has just come.
+    /// Opens the space and joins its first peer.
     pub async fn open(store: &'a dyn Store, lease: &'a Lease, id: ContentId) -> Host<'a> {
         let door = store.door(&id).await.unwrap().unwrap();
         let opened = store.open(&id).await.unwrap().unwrap();
@@ -53,7 +53,7 @@ impl<'a> Host<'a> {
         constitution.insert("id", id.to_string());
         let constitution = Constitution::check(constitution.into()).unwrap();
         let judge = Judge::open(constitution, &opened.access).unwrap();
-        // One that leaves it to the peer to reconcile.
+        // A DID that sorts after the peer's, so that the host does not initiate reconciliation.
         let node = (900..).map(|number| key(number).did());
         let node = node.into_iter().find(|did| *did > key(90).did()).unwrap();
         let config = EngineConfig::default();
@@ -71,7 +71,7 @@ impl<'a> Host<'a> {
             ),
             vetter: Vetter::default(),
             stored: 0,
-            said: Vec::new(),
+            outbox: Vec::new(),
         };
         host.event(Event::PeerJoined {
             peer: PeerId(1),
@@ -82,8 +82,8 @@ impl<'a> Host<'a> {
         host
     }
 
-    /// Takes in a message of the peer, with all that comes of it.
-    pub async fn hear(&mut self, message: &[u8]) {
+    /// Handles a message from the peer and all resulting effects.
+    pub async fn receive(&mut self, message: &[u8]) {
         let envelope = Envelope::read(Frame::Binary(message)).unwrap().unwrap();
         assert!(matches!(envelope.kind, Kind::Sync));
         let read = Message::read(envelope.payload).unwrap();
@@ -101,14 +101,14 @@ impl<'a> Host<'a> {
             let mut effects = Vec::new();
             self.engine.handle(1_000, event, &mut effects);
             for effect in effects {
-                if let Some(event) = self.carry_out(effect).await {
+                if let Some(event) = self.execute(effect).await {
                     events.push(event);
                 }
             }
         }
     }
 
-    async fn carry_out(&mut self, effect: Effect) -> Option<Event> {
+    async fn execute(&mut self, effect: Effect) -> Option<Event> {
         let id: ContentId = self.space;
         Some(match effect {
             Effect::Verify { job, versions, .. } => {
@@ -137,7 +137,7 @@ impl<'a> Host<'a> {
             }
             Effect::Send { peer, message } => {
                 let bytes = message.len();
-                self.said.push(message);
+                self.outbox.push(message);
                 Event::Room { peer, bytes }
             }
             Effect::ReadVersions {

@@ -5,10 +5,10 @@ use testkit::eventually_eq;
 use testkit::pen::{Draft, Pen, id_of, key, space};
 use worker::WorkerConfig;
 
-use crate::support::Running;
+use crate::support::TestWorker;
 
 /// Sends `version`, padded with an invalid one that takes about 48 bytes of the budget per zero.
-async fn send_dense(host: &mut Running, connection: u64, version: &Object, zeros: usize) {
+async fn send_dense(host: &mut TestWorker, connection: u64, version: &Object, zeros: usize) {
     let padding = format!(r#"{{"a":[{}0]}}"#, "0,".repeat(zeros));
     let padding = minca_record::json::read(padding.as_bytes(), 8).unwrap();
     let versions = [version.clone(), padding.into_object().unwrap()];
@@ -21,7 +21,7 @@ async fn dense_messages_share_a_budget_that_ordinary_messages_bypass() {
         parse_memory: 6 << 20,
         ..WorkerConfig::default()
     };
-    let mut host = Running::start(config).await;
+    let mut host = TestWorker::start(config).await;
     let space = space(&[&key(1)], &[]);
     host.carry(&space).await;
     let mut pen = Pen::new(key(1), &space);
@@ -36,12 +36,12 @@ async fn dense_messages_share_a_budget_that_ordinary_messages_bypass() {
     let permits = host.store.around.hold_commits().await;
     send_dense(&mut host, 1, &a, 100_000).await;
     host.store.around.until_a_commit_waits().await;
-    host.front.gone(1).await;
+    host.front.disconnect(1).await;
     send_dense(&mut host, 2, &b, 100_000).await;
     eventually_eq!(host.limited("parse-memory"), 1);
 
     host.front
-        .say_sync(3, |out| {
+        .send_sync(3, |out| {
             out.extend(b"[0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]")
         })
         .await;

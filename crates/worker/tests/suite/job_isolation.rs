@@ -12,12 +12,12 @@ use testkit::pen::{Draft, Pen, key, space};
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
-use crate::support::{Front, Running, objects};
+use crate::support::{Front, TestWorker, objects};
 
 const SOON: Duration = Duration::from_millis(10);
 const NEVER: Duration = Duration::from_secs(3_600);
 
-async fn start(flush_after: Duration) -> (Running, BadVendor<dyn bucket::Objects>) {
+async fn start(flush_after: Duration) -> (TestWorker, BadVendor<dyn bucket::Objects>) {
     let config = WorkerConfig {
         verify_threads: 1,
         flush_after,
@@ -27,7 +27,7 @@ async fn start(flush_after: Duration) -> (Running, BadVendor<dyn bucket::Objects
     };
     let folder = tempfile::tempdir().unwrap();
     let bucket = BadVendor::without_faults(objects(&folder).await);
-    let host = Running::start_through(folder, config, "db", Arc::new(bucket.clone()));
+    let host = TestWorker::start_through(folder, config, "db", Arc::new(bucket.clone()));
     let host = host.await;
     host.control.pause().await.unwrap();
     (host, bucket)
@@ -42,7 +42,7 @@ struct Tenant {
 }
 
 impl Tenant {
-    async fn join(host: &mut Running, connection: u64) -> Tenant {
+    async fn join(host: &mut TestWorker, connection: u64) -> Tenant {
         let hosted = space(&[&key(connection)], &[]);
         host.carry(&hosted).await;
         host.control.flush().await.unwrap();

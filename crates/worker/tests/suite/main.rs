@@ -6,20 +6,20 @@
     reason = "test code"
 )]
 
-mod at_rest;
-mod behind;
+mod bucket_faults;
 mod dense_messages;
 mod files;
 mod hosting;
+mod idle;
 mod job_isolation;
-mod listing;
+mod lag;
 mod memory;
-mod pausing;
-mod pulling;
-mod restoring;
-mod scrubbing;
+mod metadata;
+mod pause;
+mod pull;
+mod restore;
+mod scrub;
 mod shards;
 mod spaces;
 mod support;
-mod vendors;
 mod withheld;

@@ -19,7 +19,7 @@ use testkit::postgres_server::proxy::Proxy;
 use testkit::{eventually, eventually_eq};
 use worker::{Worker, WorkerConfig, WorkerMetrics};
 
-use crate::support::{Front, Running, objects, sync_of};
+use crate::support::{Front, TestWorker, objects, sync_of};
 
 const AN_HOUR: Duration = Duration::from_secs(3_600);
 const SHORT_LEASE: Duration = Duration::from_secs(3);
@@ -74,18 +74,18 @@ impl Cluster {
         }
     }
 
-    async fn start(&self, number: u8) -> Running {
+    async fn start(&self, number: u8) -> TestWorker {
         self.start_with(number, &self.server.url(), self.objects.clone())
             .await
     }
 
-    async fn start_with(&self, number: u8, url: &str, objects: Arc<dyn Objects>) -> Running {
+    async fn start_with(&self, number: u8, url: &str, objects: Arc<dyn Objects>) -> TestWorker {
         let (folder, store) = (tempfile::tempdir().unwrap(), open(url).await);
-        Running::start_in(folder, config(self.lease), store, id(number), objects).await
+        TestWorker::start_in(folder, config(self.lease), store, id(number), objects).await
     }
 
     /// A worker with its own faults between it and the bucket.
-    async fn start_faulty(&self, number: u8) -> (Running, BadVendor<dyn Objects>) {
+    async fn start_faulty(&self, number: u8) -> (TestWorker, BadVendor<dyn Objects>) {
         let faults = BadVendor::without_faults(self.objects.clone());
         let host = self
             .start_with(number, &self.server.url(), Arc::new(faults.clone()))
@@ -116,20 +116,20 @@ impl Cluster {
 }
 
 /// The workers' shard counts, in ascending order.
-fn counts<const N: usize>(hosts: [&Running; N]) -> [i64; N] {
+fn counts<const N: usize>(hosts: [&TestWorker; N]) -> [i64; N] {
     let mut counts = hosts.map(|host| host.metrics.shards.get());
     counts.sort_unstable();
     counts
 }
 
-fn is_leader(host: &Running) -> bool {
+fn is_leader(host: &TestWorker) -> bool {
     host.worker.leadership().borrow().is_some()
 }
 
-fn fail_heartbeats(host: &Running, fails: bool) {
+fn fail_heartbeats(host: &TestWorker, fails: bool) {
     host.store
         .around
-        .renews_nothing
+        .fails_heartbeats
         .store(fails, Ordering::SeqCst);
 }
 
@@ -154,7 +154,7 @@ struct Device {
 }
 
 impl Device {
-    async fn join(host: &mut Running, shard: u32) -> Device {
+    async fn join(host: &mut TestWorker, shard: u32) -> Device {
         let (founder, space) = space_in(&*host.store, Shard(shard));
         host.carry(&space).await;
         let pen = Pen::new(founder, &space);
@@ -168,34 +168,34 @@ impl Device {
     }
 
     /// False after `NotOwner`. A refusal fails the test.
-    async fn dial(&mut self, host: &mut Running) -> bool {
+    async fn dial(&mut self, host: &mut TestWorker) -> bool {
         let connection = unique();
         host.front
             .admit(connection, self.space.id(), key(1).did())
             .await;
         match host.front.next(connection).await {
             ToFront::Admitted { .. } => self.connection = connection,
-            ToFront::NotOwner { .. } => host.front.gone(connection).await,
+            ToFront::NotOwner { .. } => host.front.disconnect(connection).await,
             other => panic!("unexpected reply: {other:?}"),
         }
         self.connection == connection
     }
 
-    async fn push(&mut self, host: &mut Running) -> ContentId {
+    async fn push(&mut self, host: &mut TestWorker) -> ContentId {
         let version = self.pen.write(&Draft::first(&unique().to_string(), "text"));
         host.front.push(self.connection, &version).await;
         id_of(&version)
     }
 
-    async fn write(&mut self, host: &mut Running) -> ContentId {
+    async fn write(&mut self, host: &mut TestWorker) -> ContentId {
         let version = self.push(host).await;
         assert_eq!(host.front.next_stored(self.connection).await, [version]);
         version
     }
 
-    async fn want(&self, host: &mut Running, version: ContentId) {
+    async fn want(&self, host: &mut TestWorker, version: ContentId) {
         let write = |out: &mut Vec<u8>| write_want(out, RequestId::from(1), &[version]);
-        host.front.say_sync(self.connection, write).await;
+        host.front.send_sync(self.connection, write).await;
     }
 }
 
@@ -251,7 +251,7 @@ async fn a_handover_acknowledges_commits_in_flight_and_the_new_owner_flushes_the
     assert_eq!(first.metrics.segments.get(), 0);
     assert_eq!(first.metrics.handover_seconds.get_sample_count(), 4);
     assert_eq!(
-        first.front.door(1, device.space.id()).await,
+        first.front.read_policy(1, device.space.id()).await,
         ReadPolicy::Public
     );
 
@@ -409,7 +409,7 @@ async fn a_database_outage_longer_than_the_lease_moves_no_shard() {
 
 #[tokio::test]
 async fn a_failing_store_refuses_no_handshake() {
-    let mut host = Running::start(config(AN_HOUR)).await;
+    let mut host = TestWorker::start(config(AN_HOUR)).await;
     let (_, space) = space_in(&*host.store, Shard(0));
     host.carry(&space).await;
     host.store
@@ -417,7 +417,7 @@ async fn a_failing_store_refuses_no_handshake() {
         .fails_lookups
         .store(true, Ordering::SeqCst);
     assert_eq!(
-        host.front.door(1, space.id()).await,
+        host.front.read_policy(1, space.id()).await,
         ReadPolicy::Unavailable
     );
     host.front.admit(2, space.id(), key(1).did()).await;
@@ -437,7 +437,7 @@ async fn shards_commit_concurrently_up_to_the_limit() {
         max_concurrent_commits: 2,
         ..config(AN_HOUR)
     };
-    let mut host = Running::start_on(config, cluster.store.clone(), id(1)).await;
+    let mut host = TestWorker::start_on(config, cluster.store.clone(), id(1)).await;
     let mut written = Vec::new();
     for number in 0..3 {
         let (founder, space) = space_in(&*host.store, Shard(number));
@@ -458,17 +458,14 @@ async fn shards_commit_concurrently_up_to_the_limit() {
         assert_eq!(host.front.next_stored(*connection).await, [id_of(version)]);
     }
     assert_eq!(
-        host.store
-            .around
-            .most_commits_waiting
-            .load(Ordering::SeqCst),
+        host.store.around.max_commits_waiting.load(Ordering::SeqCst),
         2
     );
 }
 
 #[tokio::test]
 async fn a_socket_is_replaced_across_front_ends() {
-    let host = Running::start(config(AN_HOUR)).await;
+    let host = TestWorker::start(config(AN_HOUR)).await;
     let (_, space) = space_in(&*host.store, Shard(0));
     host.carry(&space).await;
     let (_, store, folder) = host.stop().await;
@@ -484,7 +481,7 @@ async fn a_socket_is_replaced_across_front_ends() {
     first.join(1, space.id(), key(1).did()).await;
     second.join(1, space.id(), key(1).did()).await;
     assert_eq!(first.next_code(1).await, 4009);
-    first.gone(1).await;
+    first.disconnect(1).await;
     first.join(2, space.id(), key(1).did()).await;
     assert_eq!(second.next_code(1).await, 4009);
 }

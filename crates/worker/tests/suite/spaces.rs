@@ -1,11 +1,11 @@
-//! A worker over a real store, heard and spoken to as a front-end does.
+//! A worker on a real store, driven through its link.
 
 use crate::support;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::support::{Front, Running, sync_of};
+use crate::support::{Front, TestWorker, sync_of};
 use bytes::Bytes;
 use engine::EngineConfig;
 use link::{ConnectionId, ToFront, ToWorker};
@@ -27,11 +27,11 @@ fn quick() -> WorkerConfig {
     }
 }
 
-/// A worker that holds one space, and a pen to write there.
-async fn running(config: WorkerConfig) -> (Running, Constitution, Pen) {
+/// A worker that hosts one space, and a pen for that space.
+async fn running(config: WorkerConfig) -> (TestWorker, Constitution, Pen) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
-    let running = Running::start(config).await;
+    let running = TestWorker::start(config).await;
     running.carry(&space).await;
     let pen = Pen::new(founder, &space);
     (running, space, pen)
@@ -42,7 +42,7 @@ fn note(pen: &mut Pen, name: &str) -> Object {
 }
 
 #[tokio::test]
-async fn what_one_connection_sends_reaches_the_other_once_it_is_stored() {
+async fn a_stored_version_is_pushed_to_other_peers() {
     let (mut host, space, mut pen) = running(quick()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.front.join(2, space.id(), key(2).did()).await;
@@ -58,13 +58,13 @@ async fn what_one_connection_sends_reaches_the_other_once_it_is_stored() {
 }
 
 #[tokio::test]
-async fn an_idle_space_is_closed_and_opened_again_with_what_it_had() {
+async fn an_idle_space_closes_and_reopens_with_its_data() {
     let (mut host, space, mut pen) = running(quick()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.front.push(1, &note(&mut pen, "a")).await;
     host.front.next_stored(1).await;
     host.open_spaces(1).await;
-    host.front.gone(1).await;
+    host.front.disconnect(1).await;
     host.open_spaces(0).await;
     host.front.join(2, space.id(), key(1).did()).await;
     let hello = host.front.next_hello(2).await;
@@ -72,7 +72,7 @@ async fn an_idle_space_is_closed_and_opened_again_with_what_it_had() {
 }
 
 #[tokio::test]
-async fn whoever_comes_while_a_space_closes_gets_an_answer() {
+async fn a_join_that_races_with_closing_is_admitted() {
     let config = WorkerConfig {
         idle_timeout: Duration::from_micros(300),
         ..quick()
@@ -82,12 +82,12 @@ async fn whoever_comes_while_a_space_closes_gets_an_answer() {
         let pause = u64::from(rand::random::<u16>()) % 1_500;
         tokio::time::sleep(Duration::from_micros(pause)).await;
         host.front.join(connection, space.id(), key(1).did()).await;
-        host.front.gone(connection).await;
+        host.front.disconnect(connection).await;
     }
 }
 
 #[tokio::test]
-async fn a_space_held_no_more_lets_everyone_go_and_nobody_in() {
+async fn an_unhosted_space_disconnects_and_refuses_peers() {
     let (mut host, space, _) = running(quick()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.front.join(2, space.id(), key(2).did()).await;
@@ -101,7 +101,7 @@ async fn a_space_held_no_more_lets_everyone_go_and_nobody_in() {
 }
 
 #[tokio::test]
-async fn a_changed_read_key_lets_everyone_go_and_one_that_is_the_same_nobody() {
+async fn peers_are_disconnected_only_if_the_read_key_changes() {
     let (mut host, space, mut pen) = running(quick()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.carry(&space).await;
@@ -120,13 +120,13 @@ async fn a_changed_read_key_lets_everyone_go_and_one_that_is_the_same_nobody() {
 }
 
 #[tokio::test]
-async fn a_space_let_go_of_amid_a_commit_is_opened_with_what_that_wrote() {
+async fn a_space_closed_during_a_commit_reopens_with_that_commit() {
     let (mut host, space, mut pen) = running(quick()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     let permits = host.store.around.hold_commits().await;
     host.front.push(1, &note(&mut pen, "a")).await;
     host.store.around.until_a_commit_waits().await;
-    // Lets everyone go; the commit is still under way.
+    // Disconnects all peers while the commit is in flight.
     host.control.stop_carrying(space.id()).await.unwrap();
     host.carry(&space).await;
     assert_eq!(host.front.next_code(1).await, 4003);
@@ -140,16 +140,16 @@ async fn a_space_let_go_of_amid_a_commit_is_opened_with_what_that_wrote() {
         hello.sums.contains_key("app.note"),
         "its sums lack what was committed"
     );
-    // And the bucket gets it, though nobody waited for that commit.
+    // The commit is flushed although its space had closed.
     host.control.flush().await.unwrap();
     assert_eq!(host.segments(), 1);
 }
 
 #[tokio::test]
-async fn the_older_of_two_sockets_of_one_did_goes_and_takes_nothing_along() {
+async fn a_new_socket_replaces_the_older_one_of_its_did() {
     let (mut host, space, mut pen) = running(quick()).await;
     host.front.join(1, space.id(), key(1).did()).await;
-    // One that is not let in closes nobody.
+    // A refused socket replaces no other.
     host.front
         .admit_on(9, space.id(), key(1).did(), key(5).did())
         .await;
@@ -159,7 +159,7 @@ async fn the_older_of_two_sockets_of_one_did_goes_and_takes_nothing_along() {
     assert_eq!(host.front.next_stored(1).await, [id_of(&version)]);
     host.front.join(2, space.id(), key(1).did()).await;
     assert_eq!(host.front.next_code(1).await, 4009);
-    host.front.gone(1).await;
+    host.front.disconnect(1).await;
     host.front.join(3, space.id(), key(3).did()).await;
     let version = note(&mut pen, "b");
     host.front.push(3, &version).await;
@@ -167,7 +167,7 @@ async fn the_older_of_two_sockets_of_one_did_goes_and_takes_nothing_along() {
 }
 
 #[tokio::test]
-async fn in_a_full_space_a_stranger_makes_room_and_no_member_known_by_its_note() {
+async fn a_full_space_evicts_a_stranger_instead_of_a_members_device() {
     let config = WorkerConfig {
         peers_per_space: 2,
         ..quick()
@@ -179,11 +179,11 @@ async fn in_a_full_space_a_stranger_makes_room_and_no_member_known_by_its_note()
     let who = write_who(&key(20).did(), Some(&note));
     let (connection, bytes) = (ConnectionId(1), Bytes::from(who));
     host.front
-        .say(ToWorker::Message { connection, bytes })
+        .send(ToWorker::Message { connection, bytes })
         .await;
-    // What it asks next is answered once its note was looked at.
+    // The next request is answered only after the note is verified.
     host.front
-        .say_sync(1, |out| write_want(out, RequestId::from(1), &[]))
+        .send_sync(1, |out| write_want(out, RequestId::from(1), &[]))
         .await;
     while !matches!(host.front.next_sync(1).await, Message::Versions(_)) {}
     host.front.join(2, space.id(), key(21).did()).await;
@@ -211,7 +211,7 @@ async fn a_space_that_panics_closes_its_own_peers_and_no_others() {
 }
 
 #[tokio::test]
-async fn a_commit_that_panics_is_made_again() {
+async fn a_commit_that_panics_is_retried() {
     let (mut host, space, mut pen) = running(quick()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.store
@@ -224,13 +224,13 @@ async fn a_commit_that_panics_is_made_again() {
 }
 
 #[tokio::test]
-async fn a_stop_stores_and_writes_to_the_bucket_what_is_on_its_way_in() {
+async fn a_stop_commits_and_flushes_versions_in_flight() {
     for _ in 0..5 {
         let (mut host, space, mut pen) = running(quick()).await;
         host.front.join(1, space.id(), key(1).did()).await;
         let versions: Vec<Object> = (0..100).map(|n| note(&mut pen, &format!("r{n}"))).collect();
         host.front.send_versions(1, &versions).await;
-        host.front.gone(1).await;
+        host.front.disconnect(1).await;
         let (flushed, store, _folder) = host.stop().await;
         assert!(flushed);
         let carried = store.carried(None, 10).await.unwrap();
@@ -241,13 +241,13 @@ async fn a_stop_stores_and_writes_to_the_bucket_what_is_on_its_way_in() {
 }
 
 #[tokio::test]
-async fn a_bucket_that_fails_is_written_to_again() {
+async fn a_failed_flush_is_retried() {
     let config = WorkerConfig {
         flush_after: Duration::from_millis(50),
         ..quick()
     };
     let (mut host, space, mut pen) = running(config).await;
-    // A file where the space's folder is to be.
+    // A file blocks the creation of the space's folder.
     let blocks = host
         .folder
         .path()
@@ -266,7 +266,7 @@ async fn a_bucket_that_fails_is_written_to_again() {
 }
 
 #[tokio::test]
-async fn what_comes_while_a_full_segment_is_written_waits_until_the_next_is_full() {
+async fn commits_during_an_upload_wait_for_a_full_segment() {
     let config = WorkerConfig {
         segment_bytes: 8_000,
         ..quick()
@@ -295,7 +295,7 @@ async fn what_comes_while_a_full_segment_is_written_waits_until_the_next_is_full
 }
 
 #[tokio::test]
-async fn a_bucket_that_fails_is_left_alone_for_a_while_whatever_is_due() {
+async fn new_commits_do_not_bypass_flush_backoff() {
     let config = WorkerConfig {
         segment_bytes: 1,
         ..quick()
@@ -324,7 +324,7 @@ async fn a_bucket_that_fails_is_left_alone_for_a_while_whatever_is_due() {
 }
 
 #[tokio::test]
-async fn a_connection_that_is_busy_holds_no_other_space_up() {
+async fn a_busy_connection_does_not_block_other_spaces() {
     let (mut host, first, mut pen) = running(quick()).await;
     let second = space(&[&key(1), &key(2)], &[]);
     host.carry(&second).await;
@@ -335,7 +335,7 @@ async fn a_connection_that_is_busy_holds_no_other_space_up() {
         let connection = ConnectionId(1);
         let bytes = junk.clone();
         host.front
-            .say(ToWorker::Message { connection, bytes })
+            .send(ToWorker::Message { connection, bytes })
             .await;
     }
     let mut other = Pen::new(key(2), &second);
@@ -358,7 +358,7 @@ async fn a_worker_whose_lease_was_taken_over_stores_nothing_and_stays_ready() {
 
     host.store
         .around
-        .renews_nothing
+        .fails_heartbeats
         .store(true, Ordering::SeqCst);
     let hour = Duration::from_secs(3_600);
     let mut taken = TakeLease::HeldByOther { runs_out_in: hour };
@@ -372,7 +372,7 @@ async fn a_worker_whose_lease_was_taken_over_stores_nothing_and_stays_ready() {
     }
     host.store
         .around
-        .renews_nothing
+        .fails_heartbeats
         .store(false, Ordering::SeqCst);
     assert_eq!(host.front.next_code(1).await, 1001);
     eventually!(host.worker.is_ready());
@@ -386,11 +386,11 @@ async fn a_worker_whose_lease_was_taken_over_stores_nothing_and_stays_ready() {
         .versions(&space.id(), &[id_of(&version)], 1)
         .await
         .unwrap();
-    assert!(held.is_empty(), "stored under a lease that is another's");
+    assert!(held.is_empty(), "stored under a lost lease");
 }
 
-/// A worker with a peer, whose leases last so long.
-async fn with_leases_of(lease: Duration) -> (Running, Constitution, Pen) {
+/// A worker with one peer and the given lease TTL.
+async fn with_leases_of(lease: Duration) -> (TestWorker, Constitution, Pen) {
     let config = WorkerConfig { lease, ..quick() };
     let (mut host, space, pen) = running(config).await;
     host.front.join(1, space.id(), key(1).did()).await;
@@ -398,11 +398,11 @@ async fn with_leases_of(lease: Duration) -> (Running, Constitution, Pen) {
 }
 
 #[tokio::test]
-async fn a_space_whose_lease_can_not_be_renewed_stores_nothing_until_it_is_and_keeps_its_peers() {
+async fn a_paused_lease_delays_commits_and_keeps_peers_connected() {
     let (mut host, space, mut pen) = with_leases_of(Duration::from_secs(1)).await;
     host.store
         .around
-        .renews_nothing
+        .fails_heartbeats
         .store(true, Ordering::SeqCst);
     eventually!(!host.worker.is_ready());
     let version = note(&mut pen, "a");
@@ -410,26 +410,26 @@ async fn a_space_whose_lease_can_not_be_renewed_stores_nothing_until_it_is_and_k
     host.front.push(1, &version).await;
     eventually!(host.metrics.commits_failed.get() > 0);
     let held = host.store.versions(&space.id(), &[id], 1).await.unwrap();
-    assert!(held.is_empty(), "stored under a lease that ran out");
+    assert!(held.is_empty(), "stored under an expired lease");
     host.store
         .around
-        .renews_nothing
+        .fails_heartbeats
         .store(false, Ordering::SeqCst);
     assert_eq!(host.front.next_stored(1).await, [id]);
 }
 
 #[tokio::test]
-async fn peers_whose_spaces_lease_is_not_renewed_for_long_are_to_dial_again() {
+async fn a_long_lease_pause_disconnects_peers() {
     let (mut host, _, _) = with_leases_of(Duration::from_millis(600)).await;
     host.store
         .around
-        .renews_nothing
+        .fails_heartbeats
         .store(true, Ordering::SeqCst);
     assert_eq!(host.front.next_code(1).await, 1001);
 }
 
 #[tokio::test]
-async fn versions_are_read_for_few_at_a_time_and_who_writes_does_not_wait_for_that() {
+async fn bulk_reads_are_limited_and_do_not_block_writes() {
     let config = WorkerConfig {
         max_concurrent_bulk_reads: 1,
         ..quick()
@@ -448,7 +448,7 @@ async fn versions_are_read_for_few_at_a_time_and_who_writes_does_not_wait_for_th
             .join(connection, space.id(), key(connection).did())
             .await;
         let write = |out: &mut Vec<u8>| write_want(out, RequestId::from(1), &[id_of(&version)]);
-        host.front.say_sync(connection, write).await;
+        host.front.send_sync(connection, write).await;
     }
     eventually!(reads.bulk_reads_waiting.load(Ordering::SeqCst) > 0);
     let another = note(&mut pen, "b");
@@ -458,14 +458,14 @@ async fn versions_are_read_for_few_at_a_time_and_who_writes_does_not_wait_for_th
     for connection in [2, 3] {
         while !matches!(host.front.next_sync(connection).await, Message::Versions(_)) {}
     }
-    assert_eq!(reads.most_bulk_reads_waiting.load(Ordering::SeqCst), 1);
+    assert_eq!(reads.max_bulk_reads_waiting.load(Ordering::SeqCst), 1);
 }
 
-/// How often a version is given at once to who asks for it, up to `most` times.
-async fn served(front: &mut Front, connection: u64, id: ContentId, most: usize) -> usize {
-    for count in 0..most {
+/// Requests a version up to `max` times and counts the replies before throttling begins.
+async fn served(front: &mut Front, connection: u64, id: ContentId, max: usize) -> usize {
+    for count in 0..max {
         let write = |out: &mut Vec<u8>| write_want(out, RequestId::from(1), &[id]);
-        front.say_sync(connection, write).await;
+        front.send_sync(connection, write).await;
         loop {
             let wait = Duration::from_millis(500);
             match front.next_within(connection, wait).await.map(sync_of) {
@@ -475,11 +475,11 @@ async fn served(front: &mut Front, connection: u64, id: ContentId, most: usize) 
             }
         }
     }
-    most
+    max
 }
 
 #[tokio::test]
-async fn who_makes_work_in_many_spaces_has_no_more_for_that() {
+async fn the_address_rate_limit_spans_spaces() {
     let engine = EngineConfig {
         micros_per_version: 20_000,
         ..EngineConfig::default()
@@ -498,22 +498,22 @@ async fn who_makes_work_in_many_spaces_has_no_more_for_that() {
         (7, 1, &first, &mut pen, 2),
         (7, 2, &second, &mut other_pen, 10),
     ];
-    for (address, connection, space, pen, most) in peers {
+    for (address, connection, space, pen, max) in peers {
         let (version, writer) = (note(pen, "a"), connection + 20);
         host.front.join(writer, space.id(), key(1).did()).await;
         host.front.push(writer, &version).await;
         host.front.next_stored(writer).await;
         let id = id_of(&version);
-        for (address, connection, most) in [(address, connection, most), (8, connection + 10, 10)] {
+        for (address, connection, max) in [(address, connection, max), (8, connection + 10, 10)] {
             let peer = key(20 + connection).did();
             let front = &mut host.front;
             front
                 .admit_from(address, connection, space.id(), peer)
                 .await;
             front.next(connection).await;
-            served_at_once.push(served(front, connection, id, most).await);
+            served_at_once.push(served(front, connection, id, max).await);
         }
-        host.front.gone(writer).await;
+        host.front.disconnect(writer).await;
     }
     let [in_first, other, in_second, ..] = served_at_once[..] else {
         panic!("{served_at_once:?}");
@@ -523,7 +523,7 @@ async fn who_makes_work_in_many_spaces_has_no_more_for_that() {
 }
 
 #[tokio::test]
-async fn a_device_replaces_its_own_socket_so_often_and_no_more() {
+async fn socket_replacement_is_rate_limited() {
     let config = WorkerConfig {
         replacements_per_minute: 2,
         ..quick()

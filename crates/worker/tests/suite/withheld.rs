@@ -1,12 +1,11 @@
-//! A version that is withdrawn when it comes has its files fetched once it stands, wherever a worker
-//! is killed meanwhile.
+//! The files of a version that arrives withdrawn are fetched once it stands, despite crashes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::support::Running;
-use crate::support::giver::{Giver, named, naming, stored};
+use crate::support::TestWorker;
+use crate::support::file_source::{FileSource, named, naming, stored};
 use minca_record::constitution::Constitution;
 use minca_record::json::Object;
 use store::Store;
@@ -40,10 +39,10 @@ impl Withdrawn {
         }
     }
 
-    /// Has a host fetch the file once its version stands, until it is killed after so many steps
-    /// that write; false where it was done before.
-    async fn begun_until(&self, steps: usize, takes_effect: bool) -> (tempfile::TempDir, bool) {
-        let mut host = Running::start(config()).await;
+    /// Reinstates the version and crashes after `steps` writes. Returns false if the file was
+    /// stored first.
+    async fn run_until_crash(&self, steps: usize, takes_effect: bool) -> (tempfile::TempDir, bool) {
+        let mut host = TestWorker::start(config()).await;
         host.carry(&self.space).await;
         host.front.join(1, self.space.id(), key(3).did()).await;
         for version in [&self.removal, &self.written] {
@@ -61,30 +60,30 @@ impl Withdrawn {
         host.front.push(1, &self.struck).await;
         let is_killed = tokio::select! {
             () = around.killed.notified() => true,
-            () = self.until_kept(&mut host) => false,
+            () = self.until_stored(&mut host) => false,
         };
         (host.folder, is_killed)
     }
 
-    /// The next host ends with the file.
-    async fn gone_on(&self, folder: tempfile::TempDir) {
-        let mut host = Running::start_again(folder, config(), "db").await;
+    /// Checks that a restarted host fetches the file.
+    async fn check_recovery(&self, folder: tempfile::TempDir) {
+        let mut host = TestWorker::start_again(folder, config(), "db").await;
         host.front.join(1, self.space.id(), key(3).did()).await;
-        // As a device does that hasn't heard that it is stored.
+        // The device resends its unacknowledged version.
         host.front.push(1, &self.struck).await;
-        self.until_kept(&mut host).await;
+        self.until_stored(&mut host).await;
         let withheld = host.store.withheld(&self.space.id(), None, 1).await;
         assert!(withheld.unwrap().is_empty());
     }
 
-    async fn until_kept(&self, host: &mut Running) {
+    async fn until_stored(&self, host: &mut TestWorker) {
         let (store, space) = (Arc::clone(&host.store), self.space.id());
-        let mut giver = Giver::has(std::slice::from_ref(&self.file));
-        let is_kept = async |_: &Giver| {
+        let mut source = FileSource::new(std::slice::from_ref(&self.file));
+        let is_kept = async |_: &FileSource| {
             let kept = store.kept_file(&space, &named(&self.file).id).await;
             kept.unwrap().is_some()
         };
-        giver.give_until(&mut host.front, 1, is_kept).await;
+        source.serve_until(&mut host.front, 1, is_kept).await;
     }
 }
 
@@ -96,15 +95,16 @@ fn config() -> WorkerConfig {
 }
 
 #[test]
-fn files_of_what_comes_to_stand_are_fetched_wherever_a_worker_is_killed() {
+fn files_of_a_reinstated_version_are_fetched_despite_a_crash_at_any_step() {
     let it = Withdrawn::new();
     for steps in 0.. {
         for takes_effect in [false, true] {
-            // Ends everything that runs, wherever it is.
+            // Shutting down the runtime simulates a crash.
             let until_killed = Runtime::new().unwrap();
-            let (folder, is_killed) = until_killed.block_on(it.begun_until(steps, takes_effect));
+            let (folder, is_killed) =
+                until_killed.block_on(it.run_until_crash(steps, takes_effect));
             until_killed.shutdown_timeout(Duration::from_secs(60));
-            Runtime::new().unwrap().block_on(it.gone_on(folder));
+            Runtime::new().unwrap().block_on(it.check_recovery(folder));
             if !is_killed && !takes_effect {
                 assert!(steps >= 3, "the change, the names and the file are written");
                 return;

@@ -18,8 +18,8 @@ use testkit::postgres_server::Server;
 use testkit::{eventually, eventually_eq};
 use worker::{Hosting, Stores, WorkerConfig};
 
-use super::carrier::{Account, words};
-use crate::support::{Running, objects};
+use super::fixture::{Account, words};
+use crate::support::{TestWorker, objects};
 
 const AN_HOUR: Duration = Duration::from_secs(3_600);
 const SHARDS: u32 = 4;
@@ -49,7 +49,7 @@ impl Cluster {
         }
     }
 
-    async fn worker(&self, id: u8) -> Running {
+    async fn worker(&self, id: u8) -> TestWorker {
         let store = Arc::new(PostgresStore::open(&self.options).await.unwrap());
         let stores = Stores {
             spaces: store.clone(),
@@ -63,10 +63,10 @@ impl Cluster {
             ..WorkerConfig::default()
         };
         let (folder, bucket) = (tempfile::tempdir().unwrap(), Arc::new(self.bucket.clone()));
-        Running::start_with(folder, config, stores, Holder([id; 16]), bucket).await
+        TestWorker::start_with(folder, config, stores, Holder([id; 16]), bucket).await
     }
 
-    async fn two_workers(&self) -> [Running; 2] {
+    async fn two_workers(&self) -> [TestWorker; 2] {
         let workers = [self.worker(1).await, self.worker(2).await];
         eventually!(workers.iter().all(|it| it.metrics.shards.get() == 2));
         workers

@@ -1,4 +1,4 @@
-//! Passes that devices write, delete, make up and close.
+//! Passes that devices write, delete or forge, and the closing of a carry space.
 
 use hosting::names::{CARRY_CLOSED, PASSES};
 use hosting::pass::{pass_body, pass_key};
@@ -10,31 +10,31 @@ use minca_record::json::{Object, Value};
 use minca_sync::close::Close;
 use store::{Store, Subscriptions};
 
-use super::carrier::{Account, Carrier, seal, words};
+use super::fixture::{Account, Fixture, seal, words};
 use testkit::accounts;
 use testkit::pen::{Draft, Pen, id_of, key, note, space};
 
 #[tokio::test]
-async fn a_space_is_served_from_when_its_pass_is_written_until_that_is_deleted() {
-    let mut carrier = Carrier::start().await;
+async fn a_space_is_served_while_its_pass_exists() {
+    let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);
     let club = space(&[&key(1)], &[]);
     let mut pen = Pen::new(key(1), &club);
-    let pass = carrier.have_carried(&mut account, &club).await;
+    let pass = fixture.host_space(&mut account, &club).await;
 
-    let front = &mut carrier.host.front;
+    let front = &mut fixture.host.front;
     front.join(2, club.id(), key(1).did()).await;
     front.push(2, &words(&mut pen, "a")).await;
     front.next_stored(2).await;
     let gone = account.pen.write(&Draft::after(&pass, None));
-    carrier.write(3, &account, &gone).await;
+    fixture.write(3, &account, &gone).await;
     assert_eq!(
-        carrier.host.front.next_code(2).await,
+        fixture.host.front.next_code(2).await,
         Close::NotAReader.code()
     );
-    assert!(!carrier.is_held(&club).await);
+    assert!(!fixture.is_hosted(&club).await);
 
-    // Asked for again it is as it was.
+    // A new pass brings the space back with its data.
     let at = pass_key(&club.id());
     let place = (&account.space_key, account.carry.id(), &*at);
     let draft = Draft::after(&gone, Some(""));
@@ -45,76 +45,76 @@ async fn a_space_is_served_from_when_its_pass_is_written_until_that_is_deleted()
         pass_body(&club, None),
         |_| {},
     );
-    carrier.write(4, &account, &again).await;
-    let opened = carrier.store.open(&club.id()).await.unwrap().unwrap();
+    fixture.write(4, &account, &again).await;
+    let opened = fixture.store.open(&club.id()).await.unwrap().unwrap();
     assert_eq!(opened.sums.len(), 1);
-    assert_eq!((carrier.read("counts"), carrier.read("none")), (2, 1));
+    assert_eq!((fixture.read("counts"), fixture.read("none")), (2, 1));
 }
 
 #[tokio::test]
-async fn a_pass_that_nobody_read_before_a_crash_is_read_at_the_next_start() {
-    let carrier = Carrier::start().await;
+async fn a_pending_pass_is_applied_after_a_restart() {
+    let fixture = Fixture::start().await;
     let mut account = Account::new(1);
     let club = space(&[&key(1)], &[]);
-    carrier.attach(&account).await;
-    let folder = carrier.stop().await;
-    let mut carrier = Carrier::start_in(folder, false).await;
+    fixture.attach(&account).await;
+    let folder = fixture.stop().await;
+    let mut fixture = Fixture::start_in(folder, false).await;
     let pass = account.pass(&club, None);
-    carrier.write(1, &account, &pass).await;
-    assert!(!carrier.is_held(&club).await);
-    let folder = carrier.stop().await;
+    fixture.write(1, &account, &pass).await;
+    assert!(!fixture.is_hosted(&club).await);
+    let folder = fixture.stop().await;
 
-    let carrier = Carrier::start_in(folder, true).await;
-    carrier.until_held(&club, true).await;
+    let fixture = Fixture::start_in(folder, true).await;
+    fixture.until_hosted(&club, true).await;
 }
 
 #[tokio::test]
-async fn a_made_up_pass_disconnects_nobody() {
-    let mut carrier = Carrier::start().await;
+async fn a_forged_pass_disconnects_no_peer() {
+    let mut fixture = Fixture::start().await;
     let (mut member, mut stranger) = (Account::new(1), Account::new(2));
     let club_key = SpaceKey::new([7; 32]);
     let club = accounts::private_space(&[member.did(), key(3).did()], &club_key);
     for account in [&member, &stranger] {
-        carrier.attach(account).await;
+        fixture.attach(account).await;
     }
     let pass = member.pass(&club, Some(&club_key));
-    carrier.write(1, &member, &pass).await;
-    carrier.until_held(&club, true).await;
+    fixture.write(1, &member, &pass).await;
+    fixture.until_hosted(&club, true).await;
     let read_key = *club.read_key().unwrap();
-    let front = &mut carrier.host.front;
+    let front = &mut fixture.host.front;
     front.admit_on(2, club.id(), member.did(), read_key).await;
     let connection = ConnectionId(2);
     assert_eq!(front.next(2).await, ToFront::Admitted { connection });
 
-    // With a read key that was never the space's, and for a space that only looks like it.
+    // One pass with a wrong read key, and one with an invalid body.
     let later = stranger.pass(&club, Some(&SpaceKey::new([8; 32])));
-    carrier.write(3, &stranger, &later).await;
+    fixture.write(3, &stranger, &later).await;
     let broken = stranger.record(&pass_key(&club.id()), Object::new());
-    carrier.write(4, &stranger, &broken).await;
-    let door = carrier.store.door(&club.id()).await.unwrap().unwrap();
+    fixture.write(4, &stranger, &broken).await;
+    let door = fixture.store.door(&club.id()).await.unwrap().unwrap();
     assert_eq!(door.read_key, Some(read_key));
     let mut pen = Pen::new(key(1), &club);
     let version = words(&mut pen, "a");
-    carrier.host.front.push(2, &version).await;
-    let stored = carrier.host.front.next_stored(2).await;
+    fixture.host.front.push(2, &version).await;
+    let stored = fixture.host.front.next_stored(2).await;
     assert_eq!(stored, [id_of(&version)], "still in, and served");
 }
 
 #[tokio::test]
 async fn every_form_of_pass_admits_readers_on_the_constitutions_key() {
-    let mut carrier = Carrier::start().await;
+    let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);
-    carrier.attach(&account).await;
+    fixture.attach(&account).await;
     let made_up = SpaceKey::new([8; 32]);
     for (n, format, space_key) in [(2, 1u32, Some(&made_up)), (3, 1, None), (4, 2, None)] {
         let club = accounts::private_space(&[key(n).did()], &SpaceKey::new([7; 32]));
         let mut body = pass_body(&club, space_key);
         body.insert("v", format);
         let pass = account.record(&pass_key(&club.id()), body);
-        carrier.write(n, &account, &pass).await;
+        fixture.write(n, &account, &pass).await;
         let read_key = *club.read_key().unwrap();
         assert_eq!(
-            carrier.host.front.door(100 + n, club.id()).await,
+            fixture.host.front.read_policy(100 + n, club.id()).await,
             ReadPolicy::Private { read_key }
         );
     }
@@ -122,15 +122,15 @@ async fn every_form_of_pass_admits_readers_on_the_constitutions_key() {
 
 #[tokio::test]
 async fn a_space_is_served_as_soon_as_its_pass_is_acknowledged() {
-    let mut carrier = Carrier::start().await;
+    let mut fixture = Fixture::start().await;
     for n in 1..=100 {
         let mut account = Account::new(n);
         let (club, n) = (space(&[&account.key], &[]), u64::from(n));
-        carrier.attach(&account).await;
+        fixture.attach(&account).await;
         let pass = account.pass(&club, None);
-        carrier.write(n, &account, &pass).await;
+        fixture.write(n, &account, &pass).await;
         assert_eq!(
-            carrier.host.front.door(1_000 + n, club.id()).await,
+            fixture.host.front.read_policy(1_000 + n, club.id()).await,
             ReadPolicy::Public
         );
     }
@@ -138,31 +138,31 @@ async fn a_space_is_served_as_soon_as_its_pass_is_acknowledged() {
 
 #[tokio::test]
 async fn a_carry_space_does_not_open_until_its_pending_passes_are_applied() {
-    let mut carrier = Carrier::start_in(tempfile::tempdir().unwrap(), false).await;
+    let mut fixture = Fixture::start_in(tempfile::tempdir().unwrap(), false).await;
     let mut account = Account::new(1);
     let club = space(&[&key(1)], &[]);
-    carrier.attach(&account).await;
+    fixture.attach(&account).await;
     let pass = account.pass(&club, None);
-    carrier.write(1, &account, &pass).await;
-    carrier.fail_at("INSERT ON passes").await;
+    fixture.write(1, &account, &pass).await;
+    fixture.fail_at("INSERT ON passes").await;
 
-    let mut carrier = Carrier::start_in(carrier.stop().await, true).await;
+    let mut fixture = Fixture::start_in(fixture.stop().await, true).await;
     let (carry, read_key) = (account.carry.id(), *account.carry.read_key().unwrap());
-    let front = &mut carrier.host.front;
+    let front = &mut fixture.host.front;
     front.admit_on(2, carry, account.did(), read_key).await;
     let (connection, code) = (ConnectionId(2), Close::CouldNotOpen.code());
     assert_eq!(front.next(2).await, ToFront::Refused { connection, code });
-    carrier.mend().await;
-    carrier.push(3, &account, &pass).await;
-    assert!(carrier.is_held(&club).await);
+    fixture.clear_fault().await;
+    fixture.push(3, &account, &pass).await;
+    assert!(fixture.is_hosted(&club).await);
 }
 
 #[tokio::test]
 async fn an_unreadable_pass_keeps_its_space_hosted_and_adds_none() {
-    let mut carrier = Carrier::start().await;
+    let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);
     let (club, choir) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
-    let mut pass = carrier.have_carried(&mut account, &club).await;
+    let mut pass = fixture.host_space(&mut account, &club).await;
     let at = pass_key(&club.id());
     let (known, unknown) = (account.space_key.clone(), SpaceKey::new([9; 32]));
     let future = |space| {
@@ -184,51 +184,51 @@ async fn an_unreadable_pass_keeps_its_space_hosted_and_adds_none() {
             body,
             |_| {},
         );
-        carrier.write(connection, &account, &pass).await;
-        assert!(carrier.is_held(&club).await, "case {connection}");
+        fixture.write(connection, &account, &pass).await;
+        assert!(fixture.is_hosted(&club).await, "case {connection}");
     }
     let new = account.record(&pass_key(&choir.id()), future(&choir));
-    carrier.write(6, &account, &new).await;
-    assert!(!carrier.is_held(&choir).await);
-    assert_eq!(carrier.read("unreadable"), 5);
+    fixture.write(6, &account, &new).await;
+    assert!(!fixture.is_hosted(&choir).await);
+    assert_eq!(fixture.read("unreadable"), 5);
 
-    carrier.subscribe(&account, None, u32::MAX.into()).await;
-    carrier.attach(&account).await;
-    carrier.until_held(&club, true).await;
+    fixture.subscribe(&account, None, u32::MAX.into()).await;
+    fixture.attach(&account).await;
+    fixture.until_hosted(&club, true).await;
     let gone = account.pen.write(&Draft::after(&pass, None));
-    carrier.write(7, &account, &gone).await;
-    assert!(!carrier.is_held(&club).await);
+    fixture.write(7, &account, &gone).await;
+    assert!(!fixture.is_hosted(&club).await);
 }
 
 #[tokio::test]
-async fn closing_a_carry_space_detaches_it_and_all_it_asked_for() {
-    let mut carrier = Carrier::start().await;
+async fn closing_a_carry_space_detaches_it_and_its_spaces() {
+    let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);
     let club = space(&[&key(1)], &[]);
-    carrier.have_carried(&mut account, &club).await;
-    carrier.host.front.join(2, club.id(), key(1).did()).await;
+    fixture.host_space(&mut account, &club).await;
+    fixture.host.front.join(2, club.id(), key(1).did()).await;
 
     let body = Object::from([("v", Value::from(1u32)), ("closed", true.into())]);
     let closed = account.record(CARRY_CLOSED, body);
-    carrier.write(3, &account, &closed).await;
+    fixture.write(3, &account, &closed).await;
     assert_eq!(
-        carrier.host.front.next_code(2).await,
+        fixture.host.front.next_code(2).await,
         Close::NotAReader.code()
     );
-    carrier.until_held(&account.carry, false).await;
+    fixture.until_hosted(&account.carry, false).await;
     let id = SubscriptionId::Account(account.did());
-    let subscription = carrier.store.subscription(&id).await.unwrap().unwrap();
+    let subscription = fixture.store.subscription(&id).await.unwrap().unwrap();
     assert_eq!(subscription.carry, None, "and the subscription stays");
 }
 
 #[tokio::test]
 async fn a_revoked_device_has_its_passes_withdrawn() {
-    let mut carrier = Carrier::start().await;
+    let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);
     let (club, choir) = (space(&[&key(1)], &[]), space(&[&key(1), &key(2)], &[]));
-    carrier.attach(&account).await;
+    fixture.attach(&account).await;
     let own = account.pass(&choir, None);
-    carrier.write(1, &account, &own).await;
+    fixture.write(1, &account, &own).await;
     let device = key(5);
     let mut pen = Pen::new(device.clone(), &account.carry);
     let note = note(&account.key, &device.did(), "/");
@@ -241,14 +241,14 @@ async fn a_revoked_device_has_its_passes_withdrawn() {
     let pass = seal(&mut pen, &draft, place, pass_body(&club, None), |version| {
         version.insert("proof", note);
     });
-    carrier.write(2, &account, &pass).await;
-    carrier.until_held(&club, true).await;
+    fixture.write(2, &account, &pass).await;
+    fixture.until_hosted(&club, true).await;
 
     let stolen = device.did().to_string();
     let record = keys::revoke(&stolen.as_str().into(), &account.did());
     let body = Object::from([("key", stolen)]);
     let revoke = account.pen.change("sys.revoke", &record, body, &[]);
-    carrier.write(3, &account, &revoke).await;
-    carrier.until_held(&club, false).await;
-    assert!(carrier.is_held(&choir).await, "the account's own stands");
+    fixture.write(3, &account, &revoke).await;
+    fixture.until_hosted(&club, false).await;
+    assert!(fixture.is_hosted(&choir).await, "the account's own stands");
 }

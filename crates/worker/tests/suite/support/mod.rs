@@ -1,7 +1,6 @@
-//! What the worker's tests share: a worker over SQLite and a folder, and the
-//! front-end's end of its link, played by hand.
+//! Shared fixtures: a worker on SQLite and a folder bucket, and a scripted front-end.
 
-pub mod giver;
+pub mod file_source;
 pub mod store;
 
 use std::collections::BTreeMap;
@@ -26,15 +25,14 @@ use prometheus::Registry;
 use tokio::time::timeout;
 use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
 
-use store::{Faulty, FaultyStore};
+use store::{Faults, FaultyStore};
 use testkit::eventually_eq;
 use testkit::pen::key;
 
-/// A test that waits longer than this hangs.
-const HANGS: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A worker and what it works over.
-pub struct Running {
+/// A running worker and its dependencies.
+pub struct TestWorker {
     pub worker: Worker,
     pub control: ::store::Control,
     pub front: Front,
@@ -43,66 +41,65 @@ pub struct Running {
     pub metrics: WorkerMetrics,
 }
 
-impl Running {
-    /// One over SQLite.
-    pub async fn start(config: WorkerConfig) -> Running {
+impl TestWorker {
+    /// Starts on a new SQLite database.
+    pub async fn start(config: WorkerConfig) -> TestWorker {
         let folder = tempfile::tempdir().unwrap();
-        Running::start_again(folder, config, "db").await
+        TestWorker::start_again(folder, config, "db").await
     }
 
-    /// One over a store that others may have open.
+    /// Starts on a store that other workers may share.
     pub async fn start_on(
         config: WorkerConfig,
         store: Arc<dyn ::store::Store>,
         holder: Holder,
-    ) -> Running {
+    ) -> TestWorker {
         let folder = tempfile::tempdir().unwrap();
         let objects = objects(&folder).await;
-        Running::start_in(folder, config, store, holder, objects).await
+        TestWorker::start_in(folder, config, store, holder, objects).await
     }
 
-    /// One over the bucket that another left in `folder`, and a database there of this name.
+    /// Starts on the bucket and the named database in `folder`.
     pub async fn start_again(
         folder: tempfile::TempDir,
         config: WorkerConfig,
         database: &str,
-    ) -> Running {
+    ) -> TestWorker {
         let objects = objects(&folder).await;
-        Running::start_through(folder, config, database, objects).await
+        TestWorker::start_through(folder, config, database, objects).await
     }
 
-    /// As [`Running::start_again`], reaching the bucket through another store.
+    /// Like [`TestWorker::start_again`], with the given object store.
     pub async fn start_through(
         folder: tempfile::TempDir,
         config: WorkerConfig,
         database: &str,
         objects: Arc<dyn Objects>,
-    ) -> Running {
+    ) -> TestWorker {
         let store = Arc::new(open(&folder, database).await);
-        Running::start_in(folder, config, store, Holder([7; 16]), objects).await
+        TestWorker::start_in(folder, config, store, Holder([7; 16]), objects).await
     }
 
-    /// One over a store and a bucket.
     pub async fn start_in(
         folder: tempfile::TempDir,
         config: WorkerConfig,
         store: Arc<dyn ::store::Store>,
         holder: Holder,
         objects: Arc<dyn Objects>,
-    ) -> Running {
+    ) -> TestWorker {
         let stores = Stores::from(store);
-        Running::start_with(folder, config, stores, holder, objects).await
+        TestWorker::start_with(folder, config, stores, holder, objects).await
     }
 
-    /// One that may have subscriptions.
+    /// Starts with optional subscription hosting.
     pub async fn start_with(
         folder: tempfile::TempDir,
         config: WorkerConfig,
         stores: Stores,
         holder: Holder,
         objects: Arc<dyn Objects>,
-    ) -> Running {
-        let store = Arc::new(Faulty::over(stores.spaces));
+    ) -> TestWorker {
+        let store = Arc::new(Faults::over(stores.spaces));
         let stores = Stores {
             spaces: Arc::clone(&store) as Arc<dyn ::store::Store>,
             ..stores
@@ -121,7 +118,7 @@ impl Running {
         )
         .await
         .unwrap();
-        Running {
+        TestWorker {
             worker,
             control: ::store::Control::new(store.clone()),
             front: Front::new(front),
@@ -144,7 +141,7 @@ impl Running {
         self.control.carry(&space).await.unwrap();
     }
 
-    /// Waits until so many spaces are open.
+    /// Waits until `count` spaces are open.
     pub async fn open_spaces(&self, count: i64) {
         let open = self.metrics.spaces.with_label_values(&["open"]);
         eventually_eq!(open.get(), count);
@@ -165,17 +162,17 @@ impl Running {
     /// Drops the link and stops the worker.
     pub async fn stop(self) -> (bool, Arc<FaultyStore>, tempfile::TempDir) {
         drop(self.front);
-        let flushed = timeout(HANGS, self.worker.stop()).await.expect("stops");
+        let flushed = timeout(TIMEOUT, self.worker.stop()).await.expect("stops");
         (flushed, self.store, self.folder)
     }
 }
 
 /// The lease of a database that no worker has open.
 pub async fn take_lease(store: &dyn ::store::Store) -> Lease {
-    let lasts = Duration::from_secs(3_600);
-    let taken = store.take_lease(Shard(0), Holder([9; 16]), lasts).await;
+    let ttl = Duration::from_secs(3_600);
+    let taken = store.take_lease(Shard(0), Holder([9; 16]), ttl).await;
     let TakeLease::Taken(lease) = taken.unwrap() else {
-        panic!("somebody holds the lease");
+        panic!("the lease is already held");
     };
     lease
 }
@@ -208,7 +205,7 @@ pub fn files(folder: PathBuf) -> Vec<PathBuf> {
     found
 }
 
-/// What a peer is sent, if it is a sync message.
+/// Decodes a frame sent to a peer, if it is a sync message.
 pub fn sync_of(message: ToFront) -> Option<Message> {
     match message {
         ToFront::Send { bytes, .. } | ToFront::SendPriority { bytes, .. } => {
@@ -219,18 +216,18 @@ pub fn sync_of(message: ToFront) -> Option<Message> {
     }
 }
 
-/// A front-end's end, played by hand.
+/// A scripted front-end.
 pub struct Front {
     end: FrontEnd,
-    /// What came for other connections than the one that was waited for.
-    kept: BTreeMap<ConnectionId, Vec<ToFront>>,
+    /// Messages received while waiting on a different connection.
+    buffered: BTreeMap<ConnectionId, Vec<ToFront>>,
 }
 
 impl Front {
     pub fn new(end: FrontEnd) -> Front {
         Front {
             end,
-            kept: BTreeMap::new(),
+            buffered: BTreeMap::new(),
         }
     }
 
@@ -239,7 +236,7 @@ impl Front {
     }
 
     pub async fn admit_from(&mut self, address: u64, connection: u64, space: ContentId, peer: Did) {
-        self.say(ToWorker::Admit {
+        self.send(ToWorker::Admit {
             connection: ConnectionId(connection),
             space,
             peer,
@@ -250,7 +247,7 @@ impl Front {
     }
 
     pub async fn admit_on(&mut self, connection: u64, space: ContentId, peer: Did, read_key: Did) {
-        self.say(ToWorker::Admit {
+        self.send(ToWorker::Admit {
             connection: ConnectionId(connection),
             space,
             peer,
@@ -260,20 +257,16 @@ impl Front {
         .await;
     }
 
-    /// What a proof for a space is judged against.
-    pub async fn door(&mut self, ask: u64, space: ContentId) -> ReadPolicy {
-        self.say(ToWorker::Lookup {
-            request: ask,
-            space,
-        })
-        .await;
-        match self.next(ask).await {
-            ToFront::ReadPolicy { policy: door, .. } => door,
-            other => panic!("expected a door, got {other:?}"),
+    /// Looks up a space's read policy.
+    pub async fn read_policy(&mut self, request: u64, space: ContentId) -> ReadPolicy {
+        self.send(ToWorker::Lookup { request, space }).await;
+        match self.next(request).await {
+            ToFront::ReadPolicy { policy, .. } => policy,
+            other => panic!("expected a read policy, got {other:?}"),
         }
     }
 
-    /// Admits a peer and waits until it is in.
+    /// Requests admission and waits for it.
     pub async fn join(&mut self, connection: u64, space: ContentId, peer: Did) {
         self.admit(connection, space, peer).await;
         let answer = self.next(connection).await;
@@ -281,53 +274,56 @@ impl Front {
         assert_eq!(answer, ToFront::Admitted { connection });
     }
 
-    pub async fn gone(&mut self, connection: u64) {
+    pub async fn disconnect(&mut self, connection: u64) {
         let connection = ConnectionId(connection);
-        self.say(ToWorker::Closed { connection }).await;
+        self.send(ToWorker::Closed { connection }).await;
     }
 
-    pub async fn say(&mut self, message: ToWorker) {
+    pub async fn send(&mut self, message: ToWorker) {
         self.end.send(message).await.unwrap();
     }
 
-    pub async fn say_sync(&mut self, connection: u64, write: impl FnOnce(&mut Vec<u8>)) {
+    pub async fn send_sync(&mut self, connection: u64, write: impl FnOnce(&mut Vec<u8>)) {
         let bytes = Bytes::from(write_sync(&key(1).did(), write));
         let connection = ConnectionId(connection);
-        self.say(ToWorker::Message { connection, bytes }).await;
+        self.send(ToWorker::Message { connection, bytes }).await;
     }
 
     pub async fn push(&mut self, connection: u64, version: &Object) {
         let version = version.canonical();
-        self.say_sync(connection, |out| write_push_update(out, &version))
+        self.send_sync(connection, |out| write_push_update(out, &version))
             .await;
     }
 
     pub async fn send_versions(&mut self, connection: u64, versions: &[Object]) {
         let versions: Vec<Vec<u8>> = versions.iter().map(Object::canonical).collect();
-        self.say_sync(connection, |out| {
+        self.send_sync(connection, |out| {
             write_versions(out, None, versions.iter().map(Vec::as_slice));
         })
         .await;
     }
 
-    /// What comes next for a connection; bytes given back are passed over, and what
-    /// is sent to it is taken at once.
+    /// The next message for a connection. Skips flow-control messages and returns credit at once.
     pub async fn next(&mut self, connection: u64) -> ToFront {
-        let next = self.next_within(connection, HANGS).await;
+        let next = self.next_within(connection, TIMEOUT).await;
         next.expect("an answer")
     }
 
-    /// As [`Front::next`]; `None` where nothing comes for so long.
+    /// Like [`Front::next`], but returns `None` after `wait` without a message.
     pub async fn next_within(&mut self, connection: u64, wait: Duration) -> Option<ToFront> {
         let wanted = ConnectionId(connection);
-        if let Some(kept) = self.kept.get_mut(&wanted).filter(|kept| !kept.is_empty()) {
-            return Some(kept.remove(0));
+        if let Some(buffered) = self
+            .buffered
+            .get_mut(&wanted)
+            .filter(|buffered| !buffered.is_empty())
+        {
+            return Some(buffered.remove(0));
         }
         loop {
             let message = timeout(wait, self.end.recv()).await.ok()?;
             let message = message.expect("the link is up");
             let of = match &message {
-                ToFront::ReadPolicy { request: ask, .. } => ConnectionId(*ask),
+                ToFront::ReadPolicy { request, .. } => ConnectionId(*request),
                 ToFront::Credit { .. } | ToFront::Throttled { .. } => continue,
                 ToFront::Admitted { connection }
                 | ToFront::NotOwner { connection }
@@ -336,14 +332,14 @@ impl Front {
                 ToFront::Send { connection, bytes }
                 | ToFront::SendPriority { connection, bytes } => {
                     let (connection, bytes) = (*connection, bytes.len() as u32);
-                    self.say(ToWorker::Credit { connection, bytes }).await;
+                    self.send(ToWorker::Credit { connection, bytes }).await;
                     connection
                 }
             };
             if of == wanted {
                 return Some(message);
             }
-            self.kept.entry(of).or_default().push(message);
+            self.buffered.entry(of).or_default().push(message);
         }
     }
 
@@ -357,7 +353,7 @@ impl Front {
         }
     }
 
-    /// The next sync message to a connection, if one comes next and within so long.
+    /// The next message, if it arrives within `wait` and is a sync message.
     pub async fn next_sync_within(&mut self, connection: u64, wait: Duration) -> Option<Message> {
         sync_of(self.next_within(connection, wait).await?)
     }
@@ -386,7 +382,7 @@ impl Front {
         }
     }
 
-    /// The code a connection is closed or refused with, whatever comes before.
+    /// Skips messages until the connection is closed or refused, and returns the code.
     pub async fn next_code(&mut self, connection: u64) -> u16 {
         loop {
             match self.next(connection).await {

@@ -1,4 +1,4 @@
-//! A store that does what it is told to do wrong, over one that works.
+//! Fault injection for a real store.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -7,56 +7,52 @@ use store::{Answer, Around, Step, Store, StoreAround, StoreError};
 use testkit::eventually;
 use tokio::sync::{Notify, Semaphore};
 
-/// See the module's documentation.
-pub struct Faulty {
+pub struct Faults {
     /// A commit takes a permit first.
     pub commits: Semaphore,
     /// Commits that wait for one.
     pub commits_waiting: AtomicUsize,
-    /// The most there were at a time.
-    pub most_commits_waiting: AtomicUsize,
-    /// A lease can't be renewed.
-    pub renews_nothing: AtomicBool,
-    /// That a space was read back can't be noted.
-    pub restores_nothing: AtomicBool,
+    /// The peak of `commits_waiting`.
+    pub max_commits_waiting: AtomicUsize,
+    pub fails_heartbeats: AtomicBool,
+    pub fails_restores: AtomicBool,
     pub fails_lookups: AtomicBool,
     pub panics_at_open: AtomicBool,
     pub panics_at_commit: AtomicBool,
-    /// Versions are read once this many may be, and how many wait for that at most at a time.
+    /// Each read of versions takes a permit first.
     pub bulk_reads: Semaphore,
     pub bulk_reads_waiting: AtomicUsize,
-    pub most_bulk_reads_waiting: AtomicUsize,
+    pub max_bulk_reads_waiting: AtomicUsize,
     /// A segment is recorded once it has a permit.
     pub segments: Semaphore,
     pub segments_waiting: AtomicUsize,
-    /// After so many steps that write of a space the process is as good as killed.
+    /// Writes remaining before the simulated crash.
     pub steps_left: AtomicUsize,
-    /// Whether the step it is killed in has its effect all the same.
+    /// Whether the interrupted write takes effect.
     pub last_takes_effect: AtomicBool,
-    /// Told when it is.
+    /// Notified at the crash.
     pub killed: Notify,
 }
 
-impl Faulty {
-    /// Over a store that works.
+impl Faults {
     pub fn over(store: Arc<dyn Store>) -> FaultyStore {
-        let around = Faulty::new();
+        let around = Faults::new();
         StoreAround { store, around }
     }
 
-    fn new() -> Faulty {
-        Faulty {
+    fn new() -> Faults {
+        Faults {
             commits: Semaphore::new(1_000_000),
             commits_waiting: AtomicUsize::new(0),
-            most_commits_waiting: AtomicUsize::new(0),
-            renews_nothing: AtomicBool::new(false),
-            restores_nothing: AtomicBool::new(false),
+            max_commits_waiting: AtomicUsize::new(0),
+            fails_heartbeats: AtomicBool::new(false),
+            fails_restores: AtomicBool::new(false),
             fails_lookups: AtomicBool::new(false),
             panics_at_open: AtomicBool::new(false),
             panics_at_commit: AtomicBool::new(false),
             bulk_reads: Semaphore::new(1_000_000),
             bulk_reads_waiting: AtomicUsize::new(0),
-            most_bulk_reads_waiting: AtomicUsize::new(0),
+            max_bulk_reads_waiting: AtomicUsize::new(0),
             segments: Semaphore::new(1_000_000),
             segments_waiting: AtomicUsize::new(0),
             steps_left: AtomicUsize::new(usize::MAX),
@@ -65,8 +61,7 @@ impl Faulty {
         }
     }
 
-    /// Takes a step that writes, unless the process is killed before it or in it: then nobody
-    /// ever hears of it.
+    /// Runs a write, or never returns if the crash point is reached.
     async fn step<T>(&self, step: impl Future<Output = Answer<T>>) -> Answer<T> {
         let one_less = |left: usize| left.checked_sub(1);
         let (set, get) = (Ordering::SeqCst, Ordering::SeqCst);
@@ -80,7 +75,7 @@ impl Faulty {
         std::future::pending().await
     }
 
-    /// Holds up every commit from now on; gives the number of permits to let them go with.
+    /// Blocks all further commits. Returns the number of permits to add to unblock them.
     pub async fn hold_commits(&self) -> usize {
         let free = self.commits.available_permits();
         let all = u32::try_from(free).unwrap();
@@ -88,19 +83,17 @@ impl Faulty {
         free
     }
 
-    /// Waits until a commit is held up.
     pub async fn until_a_commit_waits(&self) {
         self.until_commits_wait(1).await;
     }
 
-    /// Waits until so many commits are held up.
     pub async fn until_commits_wait(&self, count: usize) {
         eventually!(self.commits_waiting.load(Ordering::SeqCst) >= count);
     }
 }
 
-/// Steps of a space in which a process can be killed.
-const KILLED_IN: [&str; 9] = [
+/// The writes at which a crash can be injected.
+const CRASH_POINTS: [&str; 9] = [
     "commit",
     "mark_restored",
     "record_segment",
@@ -112,49 +105,49 @@ const KILLED_IN: [&str; 9] = [
     "end_deleting_files",
 ];
 
-/// A store that does what it is told to do wrong.
-pub type FaultyStore = StoreAround<Faulty>;
+pub type FaultyStore = StoreAround<Faults>;
 
-impl Around for Faulty {
+impl Around for Faults {
     async fn around<T: Send>(
         &self,
         step: Step,
-        answer: impl Future<Output = Answer<T>> + Send,
+        operation: impl Future<Output = Answer<T>> + Send,
     ) -> Answer<T> {
-        let is_told = |told: &AtomicBool| told.load(Ordering::SeqCst);
-        let panics = |told: &AtomicBool| assert!(!told.swap(false, Ordering::SeqCst), "told to");
-        let failed = || Err(StoreError::Unavailable("told to fail".to_owned()));
+        let is_set = |flag: &AtomicBool| flag.load(Ordering::SeqCst);
+        let panics =
+            |flag: &AtomicBool| assert!(!flag.swap(false, Ordering::SeqCst), "injected panic");
+        let failed = || Err(StoreError::Unavailable("injected failure".to_owned()));
         match step.name {
             "open" => panics(&self.panics_at_open),
-            "door" if is_told(&self.fails_lookups) => return failed(),
-            "heartbeat" if is_told(&self.renews_nothing) => return failed(),
-            "mark_restored" if is_told(&self.restores_nothing) => return failed(),
+            "door" if is_set(&self.fails_lookups) => return failed(),
+            "heartbeat" if is_set(&self.fails_heartbeats) => return failed(),
+            "mark_restored" if is_set(&self.fails_restores) => return failed(),
             "versions" => {
-                let (waiting, most) = (&self.bulk_reads_waiting, &self.most_bulk_reads_waiting);
-                take_turn(&self.bulk_reads, waiting, most).await;
+                let (waiting, max) = (&self.bulk_reads_waiting, &self.max_bulk_reads_waiting);
+                consume_permit(&self.bulk_reads, waiting, max).await;
             }
             "record_segment" => {
-                let most = AtomicUsize::new(0);
-                take_turn(&self.segments, &self.segments_waiting, &most).await;
+                let max = AtomicUsize::new(0);
+                consume_permit(&self.segments, &self.segments_waiting, &max).await;
             }
             "commit" => {
                 panics(&self.panics_at_commit);
-                let (waiting, most) = (&self.commits_waiting, &self.most_commits_waiting);
-                take_turn(&self.commits, waiting, most).await;
+                let (waiting, max) = (&self.commits_waiting, &self.max_commits_waiting);
+                consume_permit(&self.commits, waiting, max).await;
             }
             _ => {}
         }
-        match KILLED_IN.contains(&step.name) {
-            true => self.step(answer).await,
-            false => answer.await,
+        match CRASH_POINTS.contains(&step.name) {
+            true => self.step(operation).await,
+            false => operation.await,
         }
     }
 }
 
-/// Takes a permit for good, and counts who waits for one.
-async fn take_turn(permits: &Semaphore, waiting: &AtomicUsize, most: &AtomicUsize) {
+/// Consumes a permit and tracks the number of waiters.
+async fn consume_permit(permits: &Semaphore, waiting: &AtomicUsize, max: &AtomicUsize) {
     let before = waiting.fetch_add(1, Ordering::SeqCst);
-    most.fetch_max(before + 1, Ordering::SeqCst);
+    max.fetch_max(before + 1, Ordering::SeqCst);
     permits.acquire().await.unwrap().forget();
     waiting.fetch_sub(1, Ordering::SeqCst);
 }

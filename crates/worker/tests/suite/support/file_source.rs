@@ -1,4 +1,4 @@
-//! A device that has files, played by hand: it gives the host what it is asked for.
+//! A scripted device that answers the host's file requests.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use minca_sync::message::{
 use super::Front;
 use testkit::pen::{Draft, Pen};
 
-/// A file's stored bytes: any will do, nobody here can open them.
+/// Arbitrary file contents, which the host treats as opaque.
 pub fn stored(size: usize, seed: u8) -> Vec<u8> {
     (0..size).map(|at| (at / 7 + at) as u8 ^ seed).collect()
 }
@@ -39,33 +39,32 @@ pub fn naming(pen: &mut Pen, draft: &Draft<'_>, files: &[NamedFile]) -> Object {
     pen.write_with(draft, |version| drop(version.insert("files", files)))
 }
 
-/// See the module's documentation.
 #[derive(Default)]
-pub struct Giver {
+pub struct FileSource {
     files: BTreeMap<FileId, Vec<u8>>,
-    /// Chunks it gave.
+    /// Chunks sent.
     pub chunks: usize,
     /// Their bytes.
     pub bytes: usize,
-    /// What the host said it stored.
+    /// Versions that the host acknowledged.
     pub stored: HashSet<ContentId>,
 }
 
-impl Giver {
-    pub fn has(files: &[Vec<u8>]) -> Giver {
+impl FileSource {
+    pub fn new(files: &[Vec<u8>]) -> FileSource {
         let files = files.iter().map(|file| (named(file).id, file.clone()));
-        Giver {
+        FileSource {
             files: files.collect(),
-            ..Giver::default()
+            ..FileSource::default()
         }
     }
 
-    /// Answers what comes on a connection until `is_done` says so.
-    pub async fn give_until(
+    /// Answers requests on a connection until `is_done` returns true.
+    pub async fn serve_until(
         &mut self,
         front: &mut Front,
         connection: u64,
-        mut is_done: impl AsyncFnMut(&Giver) -> bool,
+        mut is_done: impl AsyncFnMut(&FileSource) -> bool,
     ) {
         while !is_done(self).await {
             let moment = Duration::from_millis(5);
@@ -91,14 +90,14 @@ impl Giver {
             for (index, piece) in bytes.chunks(MAX_FILE_BYTES).enumerate() {
                 let at = (index * MAX_FILE_BYTES) as u64;
                 front
-                    .say_sync(connection, |out| {
+                    .send_sync(connection, |out| {
                         write_file_bytes(out, want.id, &want.file, part, at, piece);
                     })
                     .await;
             }
         }
         front
-            .say_sync(connection, |out| {
+            .send_sync(connection, |out| {
                 write_file_done(out, want.id, &want.file, &missing);
             })
             .await;

@@ -1,5 +1,5 @@
-//! Taking versions in, from the wire's bytes to committed rows: what a version costs the
-//! host's processor and the database's, against one bare verify in the same run.
+//! Host and database CPU time per ingested version, from wire bytes to committed rows, relative to
+//! one signature verification in the same run.
 
 #![allow(
     clippy::print_stdout,
@@ -30,10 +30,10 @@ use testkit::postgres_server::Server;
 const MESSAGES: usize = 100;
 const PER_MESSAGE: usize = 200;
 const MEMBERS: u64 = 50;
-/// Messages before the clocks start, in which the database plans its statements.
+/// Untimed messages, during which the database plans its statements.
 const WARM_UP: usize = 10;
-/// Text in a body, so that a version has 0.8 KB beside its note.
-const WORDS: usize = 180;
+/// Makes a version 0.8 KB, excluding its note.
+const BODY_BYTES: usize = 180;
 const HOSTS_BAR: f64 = 1.7;
 const DATABASES_BAR: f64 = 0.7;
 
@@ -45,7 +45,7 @@ fn main() {
     runtime.block_on(measure());
 }
 
-/// The messages of a device that uploads: its account's member, under a note.
+/// The upload of a member's device that writes under a note.
 fn messages(space: &Constitution, founder: &mut Pen) -> (Vec<Object>, Vec<Vec<u8>>, usize) {
     let mut changes = Vec::new();
     let mut seen = Vec::new();
@@ -57,7 +57,7 @@ fn messages(space: &Constitution, founder: &mut Pen) -> (Vec<Object>, Vec<Vec<u8
     let account = key(100);
     let mut device = Pen::new(key(90), space);
     let note = pen::note(&account, &device.did, "/");
-    let words = "x".repeat(WORDS);
+    let words = "x".repeat(BODY_BYTES);
     let mut bytes = 0;
     let owner = minca_record::record_key::owner_of(&account.did().to_string());
     let messages = (0..WARM_UP + MESSAGES)
@@ -103,89 +103,88 @@ async fn measure() {
 
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(folder.path()).await.unwrap();
-    let took = take_in(&store, &space, &changes, &messages, || Duration::ZERO).await;
+    let elapsed = ingest(&store, &space, &changes, &messages, || Duration::ZERO).await;
     println!(
-        "SQLite: {:.1?} of processor each, {:.2} of a verify ({:.1?}), the database's with it; {:.0}/s",
-        took.each,
-        took.each.as_secs_f64() / took.verify.as_secs_f64(),
-        took.verify,
-        took.a_second
+        "SQLite: {:.1?} of CPU each, {:.2} of a verify ({:.1?}), the database's with it; {:.0}/s",
+        elapsed.each,
+        elapsed.each.as_secs_f64() / elapsed.verify.as_secs_f64(),
+        elapsed.verify,
+        elapsed.per_second
     );
 
     let server = Server::as_installed();
     let options = PostgresOptions::new(&server.url(), 4, AN_HOUR).unwrap();
     migrate(&options, Some(1)).await.unwrap();
     let store = PostgresStore::open(&options).await.unwrap();
-    let of_server = || of_server(server.id());
-    let took = take_in(&store, &space, &changes, &messages, of_server).await;
+    let server_cpu = || server_cpu(server.id());
+    let elapsed = ingest(&store, &space, &changes, &messages, server_cpu).await;
     println!(
         "Postgres: {:.0}/s; a verify takes {:.1?}",
-        took.a_second, took.verify
+        elapsed.per_second, elapsed.verify
     );
-    compare("the host", took.each, took.verify, HOSTS_BAR);
-    compare("Postgres", took.database, took.verify, DATABASES_BAR);
+    compare("the host", elapsed.each, elapsed.verify, HOSTS_BAR);
+    compare("Postgres", elapsed.database, elapsed.verify, DATABASES_BAR);
 }
 
-fn compare(who: &str, each: Duration, verify: Duration, bar: f64) {
+fn compare(label: &str, each: Duration, verify: Duration, bar: f64) {
     let ratio = each.as_secs_f64() / verify.as_secs_f64();
     let verdict = if ratio <= bar { "met" } else { "MISSED" };
-    println!("  {who}: {each:.1?} of processor each, {ratio:.2} of a verify, bar {bar}: {verdict}");
+    println!("  {label}: {each:.1?} of CPU each, {ratio:.2} of a verify, bar {bar}: {verdict}");
 }
 
-struct Took {
-    /// Of processor, for a version.
+struct Measurement {
+    /// Host CPU time per version.
     each: Duration,
-    /// Of processor, for a version, by the database's clock.
+    /// Database CPU time per version.
     database: Duration,
-    /// Of processor, for a bare verify.
+    /// CPU time per plain signature verification.
     verify: Duration,
-    /// Versions that went in.
-    a_second: f64,
+    /// Versions ingested per second.
+    per_second: f64,
 }
 
-async fn take_in(
+async fn ingest(
     store: &dyn Store,
     space: &Constitution,
     changes: &[u8],
     messages: &[Vec<u8>],
     databases: impl Fn() -> Duration,
-) -> Took {
+) -> Measurement {
     let lease = host::carry(store, space).await;
     let mut host = Host::open(store, &lease, space.id()).await;
-    host.hear(changes).await;
+    host.receive(changes).await;
     let (warm_up, messages) = messages.split_at(WARM_UP);
     for message in warm_up {
-        host.hear(message).await;
+        host.receive(message).await;
     }
-    let mut anchor = Anchor::new();
+    let mut baseline = Baseline::new();
     let database = databases();
-    let (mut took, mut wall) = (Duration::ZERO, Duration::ZERO);
+    let (mut elapsed, mut wall) = (Duration::ZERO, Duration::ZERO);
     for message in messages {
         let (before, start) = (cpu(), Instant::now());
-        host.hear(message).await;
-        took += cpu() - before;
+        host.receive(message).await;
+        elapsed += cpu() - before;
         wall += start.elapsed();
-        anchor.verify_some();
+        baseline.verify_some();
     }
     let versions = MESSAGES * PER_MESSAGE;
     let before = WARM_UP * PER_MESSAGE + MEMBERS as usize;
     assert_eq!(host.stored, versions + before);
-    Took {
+    Measurement {
         database: (databases() - database) / versions as u32,
-        each: took / versions as u32,
-        verify: anchor.each(),
-        a_second: versions as f64 / wall.as_secs_f64(),
+        each: elapsed / versions as u32,
+        verify: baseline.each(),
+        per_second: versions as f64 / wall.as_secs_f64(),
     }
 }
 
-/// What a Postgres server took of processors so far, in the kernel's hundredths of a second:
-/// its first process with those of its processes that ended, and those that run.
-fn of_server(first: u32) -> Duration {
+/// The CPU time of a Postgres server and its live and exited children, at 10 ms resolution.
+fn server_cpu(first: u32) -> Duration {
     let processes = std::fs::read_dir("/proc").unwrap().flatten();
     let hundredths = processes.filter_map(|process| {
         let id: u32 = process.file_name().to_str()?.parse().ok()?;
         let statistics = std::fs::read_to_string(process.path().join("stat")).ok()?;
-        // The name before it may hold anything.
+        // The process name may contain any character.
         let (_, rest) = statistics.rsplit_once(')')?;
         let numbers: Vec<u64> = rest
             .split_whitespace()
@@ -204,51 +203,49 @@ fn of_server(first: u32) -> Duration {
     Duration::from_millis(hundredths.sum::<u64>() * 10)
 }
 
-/// What the process took of processors so far, to the moment. (What `/proc` says is some
-/// milliseconds behind.)
+/// This process's CPU time. `/proc` would lag by several milliseconds.
 fn cpu() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::try_from(time).unwrap()
 }
 
-/// Bare verifies, the anchor: of another signature each time, as a host's are (of one that
-/// comes again, the processor has learnt every branch). A few are timed after each message, so
-/// that whatever else runs on the machine slows both alike.
-struct Anchor {
+/// Plain signature verification. Signatures are distinct, because repeating one trains the branch
+/// predictor. A few are timed after each message, so that noise affects both measurements equally.
+struct Baseline {
     key: PublicKey,
     signed: Vec<([u8; 600], [u8; 64])>,
-    took: Duration,
+    elapsed: Duration,
     count: usize,
 }
 
-impl Anchor {
-    const AT_ONCE: usize = 50;
+impl Baseline {
+    const BATCH_SIZE: usize = 50;
 
-    fn new() -> Anchor {
+    fn new() -> Baseline {
         let signer = key(7);
-        let signed = (0..MESSAGES * Anchor::AT_ONCE).map(|number| {
+        let signed = (0..MESSAGES * Baseline::BATCH_SIZE).map(|number| {
             let mut message = [7; 600];
             message[..8].copy_from_slice(&number.to_be_bytes());
             (message, signer.sign(&message))
         });
-        Anchor {
+        Baseline {
             key: PublicKey::parse(&signer.did().to_string()).unwrap(),
             signed: signed.collect(),
-            took: Duration::ZERO,
+            elapsed: Duration::ZERO,
             count: 0,
         }
     }
 
     fn verify_some(&mut self) {
         let before = cpu();
-        for (message, signature) in &self.signed[self.count..][..Anchor::AT_ONCE] {
+        for (message, signature) in &self.signed[self.count..][..Baseline::BATCH_SIZE] {
             assert!(black_box(&self.key).verify(message, signature));
         }
-        self.took += cpu() - before;
-        self.count += Anchor::AT_ONCE;
+        self.elapsed += cpu() - before;
+        self.count += Baseline::BATCH_SIZE;
     }
 
     fn each(&self) -> Duration {
-        self.took / self.count as u32
+        self.elapsed / self.count as u32
     }
 }

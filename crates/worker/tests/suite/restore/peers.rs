@@ -1,4 +1,4 @@
-//! Peers who come while a space is read back.
+//! Peers that join during a restore.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,35 +11,35 @@ use minca_sync::close::Close;
 use store::{Shard, Store};
 use worker::WorkerConfig;
 
-use super::lost::{
-    Lost, config, holds_all, lose_a_database, segments, start_anew, start_anew_through,
-    until_all_is_back,
+use super::fixture::{
+    LostData, assert_restored, config, lose_a_database, segments, start_restoring,
+    start_restoring_through, until_restored,
 };
-use crate::support::{Running, objects};
+use crate::support::{TestWorker, objects};
 use testkit::bad_vendor::BadVendor;
 use testkit::eventually;
 use testkit::pen::{Draft, Pen, id_of, key, space};
 
 #[tokio::test]
-async fn whoever_comes_before_a_short_space_is_back_waits_for_it() {
-    let (folder, lost) = super::lost::lose_a_database_of(1, 3).await;
-    let mut host = start_anew(folder, &lost, config()).await;
+async fn a_peer_waits_for_a_short_restore() {
+    let (folder, lost) = super::fixture::lose_a_database_of(1, 3).await;
+    let mut host = start_restoring(folder, &lost, config()).await;
     host.front.join(1, lost.space.id(), key(2).did()).await;
-    holds_all(&host, &lost).await;
+    assert_restored(&host, &lost).await;
     let hello = host.front.next_hello(1).await;
     assert!(!hello.sums.is_empty());
 }
 
-/// A host whose bucket doesn't give the last segment but to see whether access changes are in it.
-async fn held_up(
+/// Starts a restore that reads the access history and then blocks on the last segment.
+async fn start_blocked(
     folder: tempfile::TempDir,
-    lost: &Lost,
-) -> (Running, BadVendor<dyn bucket::Objects>) {
-    let vendor = BadVendor::without_faults(objects(&folder).await);
-    vendor.hold_up(&last_segment(&folder), 1);
-    let through = Arc::new(vendor.clone());
-    let host = start_anew_through(folder, lost, config(), through).await;
-    (host, vendor)
+    lost: &LostData,
+) -> (TestWorker, BadVendor<dyn bucket::Objects>) {
+    let provider = BadVendor::without_faults(objects(&folder).await);
+    provider.hold_up(&last_segment(&folder), 1);
+    let through = Arc::new(provider.clone());
+    let host = start_restoring_through(folder, lost, config(), through).await;
+    (host, provider)
 }
 
 /// The name of the segment that was written last.
@@ -52,7 +52,7 @@ fn last_segment(folder: &tempfile::TempDir) -> String {
     names.max_by_key(counter).unwrap()
 }
 
-async fn has(host: &Running, lost: &Lost, id: ContentId) -> bool {
+async fn has(host: &TestWorker, lost: &LostData, id: ContentId) -> bool {
     let wanted = Wanted {
         versions: vec![id],
         ..Wanted::default()
@@ -62,10 +62,10 @@ async fn has(host: &Running, lost: &Lost, id: ContentId) -> bool {
 }
 
 #[tokio::test]
-async fn peers_write_to_each_other_while_the_rest_of_a_space_is_read_back() {
+async fn peers_exchange_writes_during_a_restore() {
     let (folder, lost) = lose_a_database().await;
     let before = segments(&folder).len();
-    let (mut host, vendor) = held_up(folder, &lost).await;
+    let (mut host, provider) = start_blocked(folder, &lost).await;
     host.front.join(1, lost.space.id(), key(1).did()).await;
     host.front.join(2, lost.space.id(), key(2).did()).await;
     let last = *lost.versions.last().unwrap();
@@ -79,99 +79,95 @@ async fn peers_write_to_each_other_while_the_rest_of_a_space_is_read_back() {
     let left = host.store.spaces_to_restore(Shard(0), 9).await.unwrap();
     assert_eq!(left, [lost.space.id()]);
 
-    vendor.let_go();
-    until_all_is_back(&host).await;
+    provider.let_go();
+    until_restored(&host).await;
     assert!(has(&host, &lost, id_of(&new)).await);
     host.control.flush().await.unwrap();
     let there = segments(&host.folder).len();
-    assert_eq!(
-        there,
-        before + 1,
-        "what is new is written, and nothing else"
-    );
-    holds_all(&host, &lost).await;
+    assert_eq!(there, before + 1, "only the new version is flushed");
+    assert_restored(&host, &lost).await;
 }
 
 #[tokio::test]
-async fn a_failure_at_the_end_keeps_nobody_out_and_is_tried_anew_when_the_next_comes() {
+async fn a_late_failure_admits_peers_and_is_retried_on_the_next_join() {
     let (folder, lost) = lose_a_database().await;
-    let mut host = start_anew(folder, &lost, config()).await;
+    let mut host = start_restoring(folder, &lost, config()).await;
     host.store
         .around
-        .restores_nothing
+        .fails_restores
         .store(true, Ordering::SeqCst);
     host.front.join(1, lost.space.id(), key(2).did()).await;
     let left = host.store.spaces_to_restore(Shard(0), 9).await.unwrap();
     assert_eq!(left, [lost.space.id()]);
     host.store
         .around
-        .restores_nothing
+        .fails_restores
         .store(false, Ordering::SeqCst);
     host.front.join(2, lost.space.id(), key(2).did()).await;
-    until_all_is_back(&host).await;
-    holds_all(&host, &lost).await;
+    until_restored(&host).await;
+    assert_restored(&host, &lost).await;
 }
 
 #[tokio::test]
-async fn nobody_is_let_in_where_it_cannot_be_read_who_may_be() {
+async fn no_peer_is_admitted_while_the_access_history_is_unreadable() {
     let (folder, lost) = lose_a_database().await;
-    let vendor = BadVendor::without_faults(objects(&folder).await);
-    let through = Arc::new(vendor.clone());
-    vendor.fail_one_in(1);
-    vendor.misbehave();
-    let mut host = start_anew_through(folder, &lost, config(), through).await;
+    let provider = BadVendor::without_faults(objects(&folder).await);
+    let through = Arc::new(provider.clone());
+    provider.fail_one_in(1);
+    provider.misbehave();
+    let mut host = start_restoring_through(folder, &lost, config(), through).await;
     host.front.admit(1, lost.space.id(), key(2).did()).await;
     let told = host.front.next_code(1).await;
-    // It proved itself, and is to come again.
+    // The peer is authenticated, so it is told to retry.
     assert_eq!(told, Close::TryAgainLater.code());
-    vendor.behave();
+    provider.behave();
     host.front.join(2, lost.space.id(), key(2).did()).await;
-    until_all_is_back(&host).await;
-    holds_all(&host, &lost).await;
+    until_restored(&host).await;
+    assert_restored(&host, &lost).await;
 }
 
 #[tokio::test]
-async fn nobody_is_let_in_before_all_is_read_that_may_say_who_was_removed() {
+async fn no_peer_is_admitted_while_an_unread_segment_may_hold_a_removal() {
     let (folder, lost) = lose_a_database().await;
-    let vendor = BadVendor::without_faults(objects(&folder).await);
-    vendor.hold_up(&last_segment(&folder), 1);
-    // Some of the first segments, however often they are tried. The next time they are whole.
-    vendor.damage(24);
-    let through = Arc::new(vendor.clone());
-    let mut host = start_anew_through(folder, &lost, config(), through).await;
+    let provider = BadVendor::without_faults(objects(&folder).await);
+    provider.hold_up(&last_segment(&folder), 1);
+    // Corrupts every retry of the first few segments while the access history is read.
+    provider.damage(24);
+    let through = Arc::new(provider.clone());
+    let mut host = start_restoring_through(folder, &lost, config(), through).await;
     host.front.admit(1, lost.space.id(), key(2).did()).await;
     let let_in = host.front.next_within(1, Duration::from_secs(2)).await;
     assert_eq!(let_in, None);
-    vendor.let_go();
+    provider.let_go();
     let connection = ConnectionId(1);
     let answer = host.front.next(1).await;
     assert_eq!(answer, ToFront::Admitted { connection });
-    holds_all(&host, &lost).await;
+    assert_restored(&host, &lost).await;
 }
 
 #[tokio::test]
-async fn nothing_is_deleted_while_a_space_is_not_back() {
+async fn a_pending_restore_blocks_deletion() {
     let (folder, lost) = lose_a_database().await;
     let config = WorkerConfig {
         compact_after: Duration::ZERO,
         ..config()
     };
-    let mut host = start_anew(folder, &lost, config).await;
+    let mut host = start_restoring(folder, &lost, config).await;
     host.store
         .around
-        .restores_nothing
+        .fails_restores
         .store(true, Ordering::SeqCst);
     host.front.join(1, lost.space.id(), key(2).did()).await;
     let other = space(&[&key(3)], &[]);
     host.carry(&other).await;
     assert!(host.control.delete(other.id()).await.unwrap());
-    // It had its turn many times by then.
+    // Long enough for many deletion scans.
     tokio::time::sleep(Duration::from_millis(200)).await;
     let waiting = host.store.spaces_to_delete(Shard(0), 9).await.unwrap();
     assert_eq!(waiting, [other.id()]);
     host.store
         .around
-        .restores_nothing
+        .fails_restores
         .store(false, Ordering::SeqCst);
     host.front.join(2, lost.space.id(), key(2).did()).await;
     eventually!(host.metrics.deletions.count(bucket::DeletionKind::Space) > 0);

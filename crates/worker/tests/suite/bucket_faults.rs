@@ -1,10 +1,10 @@
-//! Random runs of a worker against a vendor with faults, after each of which the database is
-//! lost: all that was committed is read back, and nothing else.
+//! Randomized runs against a faulty bucket, followed by database loss. A restore must recover
+//! exactly the committed data.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{Running, files, objects, open};
+use crate::support::{TestWorker, files, objects, open};
 use bucket::{Bucket, Carried};
 use engine::rows::{Found, Wanted};
 use futures::TryStreamExt;
@@ -35,7 +35,7 @@ fn config() -> WorkerConfig {
 }
 
 #[tokio::test]
-async fn all_that_was_committed_is_read_back_and_what_was_deleted_is_not() {
+async fn a_restore_recovers_all_commits_and_no_deleted_space() {
     for seed in SEEDS {
         let _told = Told(seed);
         run(seed).await;
@@ -43,14 +43,14 @@ async fn all_that_was_committed_is_read_back_and_what_was_deleted_is_not() {
 }
 
 async fn run(seed: u64) {
-    let mut dice = StdRng::seed_from_u64(seed);
+    let mut rng = StdRng::seed_from_u64(seed);
     let (kept, deleted) = (space(&[&key(1)], &[]), space(&[&key(3)], &[]));
     let folder = tempfile::tempdir().unwrap();
-    let vendor = BadVendor::new(objects(&folder).await, seed);
-    vendor.fail_one_in(60);
+    let provider = BadVendor::new(objects(&folder).await, seed);
+    provider.fail_one_in(60);
     let start = |folder, database| {
-        let objects = Arc::new(vendor.clone());
-        Running::start_through(folder, config(), database, objects)
+        let objects = Arc::new(provider.clone());
+        TestWorker::start_through(folder, config(), database, objects)
     };
 
     let mut host = start(folder, "old").await;
@@ -70,7 +70,7 @@ async fn run(seed: u64) {
     let mut versions = Vec::new();
     for some in 0..4 {
         host.front.join(1, kept.id(), key(1).did()).await;
-        write_some(&mut host, &mut pen, &mut versions, &mut dice).await;
+        write_some(&mut host, &mut pen, &mut versions, &mut rng).await;
         if some < 3 {
             let (_, store, folder) = host.stop().await;
             store.close().await;
@@ -78,7 +78,7 @@ async fn run(seed: u64) {
         }
     }
 
-    vendor.behave();
+    provider.behave();
     while host.control.flush().await.is_err() {}
     let left = || host.store.spaces_to_delete(Shard(0), 1);
     eventually!(left().await.unwrap().is_empty());
@@ -89,7 +89,7 @@ async fn run(seed: u64) {
     store.close().await;
 
     restore(&folder, &kept, &deleted, false).await;
-    vendor.misbehave();
+    provider.misbehave();
     let mut host = start(folder, "new").await;
     for connection in 1.. {
         host.front.admit(connection, kept.id(), key(1).did()).await;
@@ -100,8 +100,8 @@ async fn run(seed: u64) {
     let (_, store, folder) = host.stop().await;
     store.close().await;
 
-    // What came damaged each time it was read is still in the bucket.
-    vendor.behave();
+    // Segments that were corrupted on every read are still intact in the bucket.
+    provider.behave();
     restore(&folder, &kept, &deleted, true).await;
     let mut host = start(folder, "new").await;
     host.front.join(1, kept.id(), key(1).did()).await;
@@ -113,21 +113,21 @@ async fn run(seed: u64) {
     assert_eq!(tally.versions, versions.len() as u64);
 }
 
-/// Writes records, and versions after those there are.
+/// Creates, edits and deletes records at random.
 async fn write_some(
-    host: &mut Running,
+    host: &mut TestWorker,
     pen: &mut Pen,
     versions: &mut Vec<Object>,
-    dice: &mut StdRng,
+    rng: &mut StdRng,
 ) {
     let mut heads: Vec<Object> = Vec::new();
     for _ in 0..WRITES / 4 {
         let name = versions.len().to_string();
-        let words = "some words ".repeat(dice.random_range(1..40));
-        let at = dice.random_range(0..=heads.len() * 2);
+        let words = "some words ".repeat(rng.random_range(1..40));
+        let at = rng.random_range(0..=heads.len() * 2);
         let version = match heads.get(at) {
             Some(head) => {
-                let body = dice.random_ratio(4, 5).then_some(words.as_str());
+                let body = rng.random_ratio(4, 5).then_some(words.as_str());
                 let next = pen.write(&Draft::after(head, body));
                 match body {
                     Some(_) => heads[at] = next.clone(),
@@ -144,13 +144,13 @@ async fn write_some(
         host.front.push(1, &version).await;
         host.front.next_stored(1).await;
         versions.push(version);
-        if dice.random_ratio(1, 5) {
+        if rng.random_ratio(1, 5) {
             host.control.flush().await.ok();
         }
     }
 }
 
-async fn stored(host: &Running, space: &Constitution, versions: &[Object]) -> Found {
+async fn stored(host: &TestWorker, space: &Constitution, versions: &[Object]) -> Found {
     let wanted = Wanted {
         versions: versions.iter().map(id_of).collect(),
         ..Wanted::default()
@@ -158,7 +158,7 @@ async fn stored(host: &Running, space: &Constitution, versions: &[Object]) -> Fo
     host.store.read(&space.id(), &wanted).await.unwrap()
 }
 
-/// Has a new database know what the bucket lists, as `holdfast restore` does.
+/// Registers the bucket's spaces in a new database, as `holdfast restore` does.
 async fn restore(
     folder: &tempfile::TempDir,
     kept: &Constitution,
@@ -186,7 +186,7 @@ async fn restore(
     let store = open(folder, "new").await;
     let taken = store.take_lease(Shard(0), Holder([9; 16]), Duration::from_secs(60));
     let TakeLease::Taken(lease) = taken.await.unwrap() else {
-        panic!("somebody holds the lease");
+        panic!("the lease is already held");
     };
     let lost: Vec<LostSpace> = lost.collect();
     let count = store.carry_lost(&lease, &lost, also_held).await;

@@ -1,4 +1,4 @@
-//! A host whose database is lost, and what it had.
+//! Fixtures for a host that has lost its database.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use minca_record::content_id::ContentId;
 use store::{LostSpace, NewSpace, Shard, Store};
 use worker::WorkerConfig;
 
-use crate::support::{Running, files, objects, open, take_lease};
+use crate::support::{TestWorker, files, objects, open, take_lease};
 use testkit::eventually;
 use testkit::pen::{Draft, Pen, id_of, key, space};
 
-/// Every version has a segment of its own, so that they come back in any order.
+/// One segment per version, so that they can be restored in any order.
 pub(crate) fn config() -> WorkerConfig {
     WorkerConfig {
         verify_threads: 1,
@@ -25,21 +25,20 @@ pub(crate) fn config() -> WorkerConfig {
     }
 }
 
-/// What a host held when its database was lost.
-pub(crate) struct Lost {
+/// The contents of the lost database.
+pub(crate) struct LostData {
     pub(crate) space: Constitution,
-    /// Ids of all versions it held.
     pub(crate) versions: Vec<ContentId>,
-    /// One that was superseded, and what superseded it.
+    /// A superseded version and its successor.
     pub(crate) superseded: (ContentId, ContentId),
 }
 
-pub(crate) async fn lose_a_database() -> (tempfile::TempDir, Lost) {
+pub(crate) async fn lose_a_database() -> (tempfile::TempDir, LostData) {
     lose_a_database_of(10, 30).await
 }
 
-/// Guests are assigned, and a member who writes what only a member may; a record changes.
-pub(crate) async fn lose_a_database_of(guests: u64, notes: usize) -> (tempfile::TempDir, Lost) {
+/// Writes role assignments, records that depend on a role, and one edit.
+pub(crate) async fn lose_a_database_of(guests: u64, notes: usize) -> (tempfile::TempDir, LostData) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let mut founder = Pen::new(founder, &space);
@@ -66,19 +65,19 @@ pub(crate) async fn lose_a_database_of(guests: u64, notes: usize) -> (tempfile::
     let superseded = (id_of(&first), id_of(&second));
     versions.extend([first, second]);
 
-    let mut host = Running::start(config()).await;
+    let mut host = TestWorker::start(config()).await;
     host.carry(&space).await;
     host.front.join(1, space.id(), key(1).did()).await;
     for version in &versions {
         host.front.push(1, version).await;
         host.front.next_stored(1).await;
-        // Some are superseded only once they are in the bucket.
+        // Flush each version, so that the superseded body reaches the bucket.
         host.control.flush().await.unwrap();
     }
     let (flushed, store, folder) = host.stop().await;
     assert!(flushed);
     store.close().await;
-    let lost = Lost {
+    let lost = LostData {
         space,
         versions: versions.iter().map(id_of).collect(),
         superseded,
@@ -87,7 +86,7 @@ pub(crate) async fn lose_a_database_of(guests: u64, notes: usize) -> (tempfile::
 }
 
 /// The space as `holdfast restore` finds it.
-pub(crate) fn lost_space(lost: &Lost) -> LostSpace {
+pub(crate) fn lost_space(lost: &LostData) -> LostSpace {
     LostSpace {
         space: NewSpace {
             space: lost.space.id(),
@@ -100,29 +99,29 @@ pub(crate) fn lost_space(lost: &Lost) -> LostSpace {
     }
 }
 
-/// A worker over the bucket, with a database that knows of the space and of nothing in it.
-pub(crate) async fn start_anew(
+/// Starts a worker on a new database in which the space awaits a restore.
+pub(crate) async fn start_restoring(
     folder: tempfile::TempDir,
-    lost: &Lost,
+    lost: &LostData,
     config: WorkerConfig,
-) -> Running {
+) -> TestWorker {
     let bucket = objects(&folder).await;
-    start_anew_through(folder, lost, config, bucket).await
+    start_restoring_through(folder, lost, config, bucket).await
 }
 
-/// As [`start_anew`], reaching the bucket through another store.
-pub(crate) async fn start_anew_through(
+/// Like [`start_restoring`], with the given object store.
+pub(crate) async fn start_restoring_through(
     folder: tempfile::TempDir,
-    lost: &Lost,
+    lost: &LostData,
     config: WorkerConfig,
     bucket: Arc<dyn Objects>,
-) -> Running {
-    make_known(&folder, lost).await;
-    Running::start_through(folder, config, "new", bucket).await
+) -> TestWorker {
+    schedule_restore(&folder, lost).await;
+    TestWorker::start_through(folder, config, "new", bucket).await
 }
 
-/// Has a new database know of the space, and of nothing in it.
-pub(crate) async fn make_known(folder: &tempfile::TempDir, lost: &Lost) {
+/// Creates a database in which the space awaits a restore.
+pub(crate) async fn schedule_restore(folder: &tempfile::TempDir, lost: &LostData) {
     let store = open(folder, "new").await;
     let lease = take_lease(&store).await;
     assert_eq!(
@@ -136,13 +135,12 @@ pub(crate) async fn make_known(folder: &tempfile::TempDir, lost: &Lost) {
     store.close().await;
 }
 
-/// Waits until nothing is left to read back.
-pub(crate) async fn until_all_is_back(host: &Running) {
+pub(crate) async fn until_restored(host: &TestWorker) {
     let left = || host.store.spaces_to_restore(Shard(0), 1);
     eventually!(left().await.unwrap().is_empty());
 }
 
-pub(crate) async fn holds_all(host: &Running, lost: &Lost) {
+pub(crate) async fn assert_restored(host: &TestWorker, lost: &LostData) {
     let wanted = Wanted {
         versions: lost.versions.clone(),
         ..Wanted::default()
@@ -158,7 +156,7 @@ pub(crate) async fn holds_all(host: &Running, lost: &Lost) {
 
 /// The texts of all bodies in a bucket's segments.
 pub(crate) fn bucket_text(folder: &tempfile::TempDir) -> String {
-    // One may be gone since it was listed.
+    // A segment may have been deleted since it was listed.
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     segments(folder).into_iter().map(read).collect()
 }

@@ -1,9 +1,9 @@
-//! What the bucket lists as held, and what that costs.
+//! The bucket's records of hosted spaces, and the requests that they cost.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{Running, files, objects, take_lease};
+use crate::support::{TestWorker, files, objects, take_lease};
 use minca_record::content_id::ContentId;
 use store::{NewSpace, Store};
 use testkit::counted_requests::{Counted, Requests};
@@ -19,7 +19,7 @@ fn config() -> WorkerConfig {
 }
 
 /// The names of the records in the bucket.
-fn listed(host: &Running) -> Vec<String> {
+fn listed(host: &TestWorker) -> Vec<String> {
     let folder = host.folder.path().join("bucket/host/carried");
     let all = if folder.exists() {
         files(folder)
@@ -39,8 +39,8 @@ fn sorted(spaces: &[ContentId]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_start_with_nothing_to_write_asks_the_bucket_for_nothing() {
-    let host = Running::start(config()).await;
+async fn a_start_without_changes_makes_no_bucket_requests() {
+    let host = TestWorker::start(config()).await;
     let spaces = [1, 2, 3].map(|number| space(&[&key(number)], &[]));
     for space in &spaces {
         host.carry(space).await;
@@ -53,8 +53,8 @@ async fn a_start_with_nothing_to_write_asks_the_bucket_for_nothing() {
     drop(store);
 
     let counted = Counted::new(objects(&folder).await);
-    let host = Running::start_through(folder, config(), "db", Arc::new(counted.clone())).await;
-    // Whatever a start leaves for later is done by then.
+    let host = TestWorker::start_through(folder, config(), "db", Arc::new(counted.clone())).await;
+    // The flush completes any work deferred from startup.
     host.control.flush().await.unwrap();
     assert_eq!(counted.take(), Requests::default());
     assert_eq!(listed(&host), sorted(&[spaces[1].id(), spaces[2].id()]));
@@ -65,8 +65,8 @@ async fn a_start_with_nothing_to_write_asks_the_bucket_for_nothing() {
 }
 
 #[tokio::test]
-async fn what_changed_while_no_host_ran_is_listed_by_the_next_to_start() {
-    let host = Running::start(config()).await;
+async fn offline_changes_reach_the_bucket_at_the_next_start() {
+    let host = TestWorker::start(config()).await;
     let (stays, goes) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
     host.carry(&goes).await;
     let (_, store, folder) = host.stop().await;
@@ -82,26 +82,26 @@ async fn what_changed_while_no_host_ran_is_listed_by_the_next_to_start() {
     store.close().await;
     drop(store);
 
-    let host = Running::start_again(folder, config(), "db").await;
+    let host = TestWorker::start_again(folder, config(), "db").await;
     host.control.flush().await.unwrap();
     assert_eq!(listed(&host), sorted(&[stays.id()]));
 }
 
 #[tokio::test]
-async fn the_first_start_after_an_update_writes_some_records_at_once_and_each_once() {
+async fn outdated_records_are_rewritten_concurrently_and_once_each() {
     const SPACES: u64 = 20;
-    let host = Running::start(config()).await;
+    let host = TestWorker::start(config()).await;
     let mut spaces = Vec::new();
     for number in 0..SPACES {
-        let held = space(&[&key(number + 1)], &[]);
-        host.carry(&held).await;
-        spaces.push(held.id());
+        let hosted = space(&[&key(number + 1)], &[]);
+        host.carry(&hosted).await;
+        spaces.push(hosted.id());
     }
     let (flushed, store, folder) = host.stop().await;
     assert!(flushed);
     let lease = take_lease(&*store).await;
     for space in &spaces {
-        // As where the database didn't note yet what the bucket lists.
+        // Marks the record as outdated.
         store.mark_listed(&lease, space, 0).await.unwrap();
     }
     store.release_lease(&lease).await.unwrap();
@@ -109,10 +109,10 @@ async fn the_first_start_after_an_update_writes_some_records_at_once_and_each_on
     drop(store);
 
     let counted = Counted::new(objects(&folder).await);
-    let host = Running::start_through(folder, config(), "db", Arc::new(counted.clone())).await;
+    let host = TestWorker::start_through(folder, config(), "db", Arc::new(counted.clone())).await;
     host.control.flush().await.unwrap();
     assert_eq!(counted.take().puts, SPACES);
-    let at_once = counted.most_gets_at_once();
-    assert!((2..=8).contains(&at_once), "{at_once}");
+    let concurrency = counted.most_gets_at_once();
+    assert!((2..=8).contains(&concurrency), "{concurrency}");
     assert_eq!(listed(&host), sorted(&spaces));
 }

@@ -1,5 +1,5 @@
-//! Proving a space that is whole: how many versions a second, read from the database and the bucket,
-//! against how many signatures as many threads verify that do nothing else, in the same run.
+//! Scrub throughput for an intact space, relative to plain signature verification on the same
+//! number of threads in the same run.
 
 #![allow(
     clippy::print_stdout,
@@ -34,9 +34,9 @@ const PACE: Pace = Pace {
 };
 const ROUNDS: usize = 5;
 const VERIFIES: usize = 2_000;
-/// Text in a body, so that a version has about 0.8 KB.
-const WORDS: usize = 180;
-/// The least share of the rate of bare verifies.
+/// Makes a version about 0.8 KB.
+const BODY_BYTES: usize = 180;
+/// The minimum throughput relative to plain verification.
 const BAR: f64 = 0.5;
 
 #[tokio::main(worker_threads = 2)]
@@ -51,12 +51,12 @@ async fn main() {
     let bucket = Bucket::new(Arc::new(objects.unwrap()), "").unwrap();
     fill(&store, &bucket, &space, &mut Pen::new(founder, &space)).await;
 
-    let (mut took, mut wall, mut verifying) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
+    let (mut elapsed, mut wall, mut verifying) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
     for _ in 0..ROUNDS {
         let (before, start) = (cpu(), Instant::now());
         let progress = Progress::default();
         let proof = prove_space(&store, &bucket, &space.id(), PACE, &progress).await;
-        took += cpu() - before;
+        elapsed += cpu() - before;
         wall += start.elapsed();
         let proof = proof.unwrap().unwrap();
         assert_eq!(proof.versions, (MESSAGES * PER_MESSAGE) as u64);
@@ -64,23 +64,23 @@ async fn main() {
         verifying += verify();
     }
     let versions = (ROUNDS * MESSAGES * PER_MESSAGE) as f64;
-    let proven = versions / wall.as_secs_f64();
+    let scrubbed = versions / wall.as_secs_f64();
     let verified = (ROUNDS * THREADS * VERIFIES) as f64 / verifying.as_secs_f64();
-    let share = proven / verified;
+    let share = scrubbed / verified;
     let verdict = if share >= BAR { "met" } else { "MISSED" };
     println!(
-        "proving {} versions on SQLite and a folder, on {THREADS} threads: {proven:.0}/s, {:.1?} of processor each",
+        "scrubbing {} versions on SQLite and a folder, on {THREADS} threads: {scrubbed:.0}/s, {:.1?} of CPU each",
         MESSAGES * PER_MESSAGE,
-        took.div_f64(versions),
+        elapsed.div_f64(versions),
     );
     println!("  {share:.2} of bare verifies ({verified:.0}/s), bar {BAR}: {verdict}");
 }
 
-/// Has the store take versions in, and the bucket get them.
+/// Ingests versions and flushes them to the bucket.
 async fn fill(store: &dyn Store, bucket: &Bucket, space: &Constitution, pen: &mut Pen) {
     let lease = host::carry(store, space).await;
     let mut host = Host::open(store, &lease, space.id()).await;
-    let words = "x".repeat(WORDS);
+    let words = "x".repeat(BODY_BYTES);
     for message in 0..MESSAGES {
         let versions = (0..PER_MESSAGE).map(|number| {
             let name = format!("{message}x{number}");
@@ -90,7 +90,7 @@ async fn fill(store: &dyn Store, bucket: &Bucket, space: &Constitution, pen: &mu
         let message = write_sync(&key(90).did(), |out| {
             write_versions(out, None, versions.iter().map(Vec::as_slice));
         });
-        host.hear(&message).await;
+        host.receive(&message).await;
     }
     assert_eq!(host.stored, MESSAGES * PER_MESSAGE);
     let id = space.id();
@@ -101,7 +101,7 @@ async fn fill(store: &dyn Store, bucket: &Bucket, space: &Constitution, pen: &mu
     bucket.put_carried(&record).await.unwrap();
 }
 
-/// How long each of so many threads takes at once to verify so many signatures, all different.
+/// Times `THREADS` threads that each verify `VERIFIES` distinct signatures.
 fn verify() -> Duration {
     let signer = key(7);
     let public = PublicKey::parse(&signer.did().to_string()).unwrap();
@@ -123,7 +123,7 @@ fn verify() -> Duration {
     start.elapsed()
 }
 
-/// What the process took of processors so far.
+/// This process's CPU time.
 fn cpu() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::try_from(time).unwrap()

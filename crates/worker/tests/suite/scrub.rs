@@ -1,9 +1,9 @@
-//! Spaces that are proven in the background.
+//! Background scrubbing.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{Running, files, naming, objects, open, take_lease};
+use crate::support::{TestWorker, files, naming, objects, open, take_lease};
 use ::store::Store;
 use bucket::{Bucket, FilePlace, FolderStore, Pace, Progress, prove_space};
 use minca_record::constitution::Constitution;
@@ -20,7 +20,7 @@ fn config() -> WorkerConfig {
     }
 }
 
-/// All the time.
+/// Scrubs continuously.
 fn scrubbing() -> WorkerConfig {
     WorkerConfig {
         scrub_interval: Duration::ZERO,
@@ -28,12 +28,12 @@ fn scrubbing() -> WorkerConfig {
     }
 }
 
-/// A host that stored some versions and was stopped, in its folder.
+/// Stores some versions and stops the host.
 async fn store_some() -> (tempfile::TempDir, Constitution, Pen) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let mut founder = Pen::new(founder, &space);
-    let mut host = Running::start(config()).await;
+    let mut host = TestWorker::start(config()).await;
     host.carry(&space).await;
     host.front.join(1, space.id(), key(1).did()).await;
     for number in 0..20 {
@@ -48,14 +48,14 @@ async fn store_some() -> (tempfile::TempDir, Constitution, Pen) {
     (folder, space, founder)
 }
 
-fn proofs(host: &Running, outcome: &str) -> u64 {
+fn scrubs(host: &TestWorker, outcome: &str) -> u64 {
     host.metrics.scrubs.with_label_values(&[outcome]).get()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_space_that_is_written_to_meanwhile_differs_in_nothing() {
+async fn concurrent_writes_cause_no_false_differences() {
     let (folder, space, mut founder) = store_some().await;
-    let mut host = Running::start_again(folder, config(), "db").await;
+    let mut host = TestWorker::start_again(folder, config(), "db").await;
     host.front.join(1, space.id(), key(1).did()).await;
     let folder = host.folder.path().join("bucket");
     let objects = FolderStore::open(folder, "prover").await.unwrap();
@@ -64,16 +64,16 @@ async fn a_space_that_is_written_to_meanwhile_differs_in_nothing() {
     for _ in 0..5 {
         let (store, progress) = (Arc::clone(&host.store), Progress::default());
         let (id, bucket) = (space.id(), bucket.clone());
-        let proving = tokio::spawn(async move {
+        let scrub = tokio::spawn(async move {
             prove_space(&*store, &bucket, &id, Pace::full(), &progress).await
         });
-        // Bodies are dropped and segments written while it is gone through.
-        while !proving.is_finished() {
+        // Drop bodies and write segments during the scrub.
+        while !scrub.is_finished() {
             host.front.push(1, &last).await;
             host.front.next_stored(1).await;
             last = founder.write(&Draft::after(&last, Some("text")));
         }
-        let proof = proving.await.unwrap().unwrap().unwrap();
+        let proof = scrub.await.unwrap().unwrap().unwrap();
         assert_eq!(proof.differences, []);
         assert!(proof.versions >= 20);
     }
@@ -81,11 +81,11 @@ async fn a_space_that_is_written_to_meanwhile_differs_in_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_space_is_proven_in_the_background_and_its_age_told() {
+async fn a_space_is_scrubbed_in_the_background_and_its_age_reported() {
     let (folder, _, _) = store_some().await;
-    let host = Running::start_again(folder, scrubbing(), "db").await;
-    eventually!(proofs(&host, "good") >= 2);
-    assert_eq!(proofs(&host, "differs") + proofs(&host, "failed"), 0);
+    let host = TestWorker::start_again(folder, scrubbing(), "db").await;
+    eventually!(scrubs(&host, "good") >= 2);
+    assert_eq!(scrubs(&host, "differs") + scrubs(&host, "failed"), 0);
     eventually!(host.metrics.oldest_scrub.get() < 600);
     assert!(host.stop().await.0);
 }
@@ -97,14 +97,14 @@ async fn a_damaged_segment_is_found_in_the_background_and_counted() {
     segments.retain(|path| path.extension().is_some_and(|it| it == "seg"));
     assert!(segments.len() > 1);
     std::fs::write(&segments[0], "{}").unwrap();
-    let host = Running::start_again(folder, scrubbing(), "db").await;
-    eventually!(proofs(&host, "differs") > 0);
-    assert_eq!(proofs(&host, "good"), 0);
+    let host = TestWorker::start_again(folder, scrubbing(), "db").await;
+    eventually!(scrubs(&host, "differs") > 0);
+    assert_eq!(scrubs(&host, "good"), 0);
     assert!(host.stop().await.0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_set_aside_of_a_space_goes_once_it_was_read_back_and_proven() {
+async fn a_quarantined_copy_is_deleted_after_restore_and_scrub() {
     let (folder, space, _) = store_some().await;
     let store = open(&folder, "db").await;
     let lease = take_lease(&store).await;
@@ -117,7 +117,7 @@ async fn what_was_set_aside_of_a_space_goes_once_it_was_read_back_and_proven() {
         compact_after: Duration::ZERO,
         ..scrubbing()
     };
-    let host = Running::start_again(folder, config, "db").await;
+    let host = TestWorker::start_again(folder, config, "db").await;
     eventually!(host.metrics.deletions.count(bucket::DeletionKind::Space) > 0);
     eventually_eq!(host.metrics.restored.get(), 1);
     let after = host.store.tally(&space.id()).await.unwrap().unwrap();
@@ -125,10 +125,10 @@ async fn what_was_set_aside_of_a_space_goes_once_it_was_read_back_and_proven() {
         (after.versions, after.bytes),
         (before.versions, before.bytes)
     );
-    let good = proofs(&host, "good");
-    eventually!(proofs(&host, "good") != good);
-    assert_eq!(proofs(&host, "differs"), 0);
-    // Its segments may have been put together, and nothing went with what was set aside.
+    let good = scrubs(&host, "good");
+    eventually!(scrubs(&host, "good") != good);
+    assert_eq!(scrubs(&host, "differs"), 0);
+    // Neither compaction nor deleting the quarantined copy lost any data.
     let (flushed, store, folder) = host.stop().await;
     assert!(flushed);
     let bucket = Bucket::new(objects(&folder).await, "").unwrap();
@@ -138,27 +138,27 @@ async fn what_was_set_aside_of_a_space_goes_once_it_was_read_back_and_proven() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_file_is_found_in_the_background_and_is_to_be_fetched_again() {
+async fn a_damaged_file_is_detected_and_marked_for_fetching() {
     damage_a_file(scrubbing()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_a_space_too_large_to_be_proven_the_files_are_all_the_same() {
+async fn the_files_of_an_oversized_space_are_still_scrubbed() {
     let host = damage_a_file(WorkerConfig {
         space_memory: 4,
         ..scrubbing()
     });
     let host = host.await;
-    eventually!(proofs(&host, "too_large") > 0);
-    assert_eq!(proofs(&host, "good"), 0);
+    eventually!(scrubs(&host, "too_large") > 0);
+    assert_eq!(scrubs(&host, "good"), 0);
 }
 
-/// A host by this configuration, once it found a file that is damaged in its bucket.
-async fn damage_a_file(scrubbing: WorkerConfig) -> Running {
+/// Corrupts a file in the bucket and returns the host once its scrub has noticed.
+async fn damage_a_file(scrubbing: WorkerConfig) -> TestWorker {
     let (folder, space, mut founder) = store_some().await;
     let list = ChunkList::of_file(b"a file").unwrap();
     let version = naming(&mut founder, &list);
-    let mut host = Running::start_again(folder, config(), "db").await;
+    let mut host = TestWorker::start_again(folder, config(), "db").await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.front.push(1, &version).await;
     host.front.next_stored(1).await;
@@ -187,10 +187,10 @@ async fn damage_a_file(scrubbing: WorkerConfig) -> Running {
     store.release_lease(&lease).await.unwrap();
     store.close().await;
 
-    let host = Running::start_again(folder, scrubbing, "db").await;
-    eventually!(proofs(&host, "mended") > 0);
+    let host = TestWorker::start_again(folder, scrubbing, "db").await;
+    eventually!(scrubs(&host, "mended") > 0);
     let kept = host.store.kept_file(&space.id(), &list.id()).await;
     assert_eq!(kept.unwrap(), None);
-    assert_eq!(proofs(&host, "differs"), 0);
+    assert_eq!(scrubs(&host, "differs"), 0);
     host
 }

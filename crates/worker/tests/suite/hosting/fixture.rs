@@ -25,11 +25,11 @@ use store::{
 use tokio::time::timeout;
 use worker::{Hosting, Stores, WorkerConfig};
 
-use crate::support::{Running, objects, open};
+use crate::support::{TestWorker, objects, open};
 use testkit::accounts;
 use testkit::pen::{Draft, Pen, id_of, key, text};
 
-pub(crate) const HANGS: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) fn config() -> WorkerConfig {
     WorkerConfig {
@@ -41,28 +41,28 @@ pub(crate) fn config() -> WorkerConfig {
 }
 
 /// A host with subscriptions.
-pub(crate) struct Carrier {
-    pub(crate) host: Running,
+pub(crate) struct Fixture {
+    pub(crate) host: TestWorker,
     pub(crate) store: Arc<SqliteStore>,
 }
 
-impl Carrier {
-    pub(crate) async fn start() -> Carrier {
-        Carrier::start_in(tempfile::tempdir().unwrap(), true).await
+impl Fixture {
+    pub(crate) async fn start() -> Fixture {
+        Fixture::start_in(tempfile::tempdir().unwrap(), true).await
     }
 
     /// Starts on an existing folder. Without `has_hosting`, passes are not applied.
-    pub(crate) async fn start_in(folder: tempfile::TempDir, has_hosting: bool) -> Carrier {
-        Carrier::start_with(folder, config(), has_hosting).await
+    pub(crate) async fn start_in(folder: tempfile::TempDir, has_hosting: bool) -> Fixture {
+        Fixture::start_with(folder, config(), has_hosting).await
     }
 
     pub(crate) async fn start_with(
         folder: tempfile::TempDir,
         config: WorkerConfig,
         has_hosting: bool,
-    ) -> Carrier {
+    ) -> Fixture {
         let objects = objects(&folder).await;
-        Carrier::start_through(folder, config, has_hosting, objects).await
+        Fixture::start_through(folder, config, has_hosting, objects).await
     }
 
     pub(crate) async fn start_through(
@@ -70,7 +70,7 @@ impl Carrier {
         config: WorkerConfig,
         has_hosting: bool,
         objects: Arc<dyn Objects>,
-    ) -> Carrier {
+    ) -> Fixture {
         let store = Arc::new(open(&folder, "db").await);
         let hosting = has_hosting.then(|| Hosting {
             store: Arc::clone(&store) as Arc<dyn HostingStore>,
@@ -81,8 +81,8 @@ impl Carrier {
             hosting,
         };
         let holder = Holder([7; 16]);
-        let host = Running::start_with(folder, config, stores, holder, objects).await;
-        Carrier { host, store }
+        let host = TestWorker::start_with(folder, config, stores, holder, objects).await;
+        Fixture { host, store }
     }
 
     pub(crate) async fn stop(self) -> tempfile::TempDir {
@@ -91,7 +91,7 @@ impl Carrier {
         folder
     }
 
-    /// Has a subscription of the account's own key ask for this.
+    /// Sets the carry space of the account's subscription.
     pub(crate) async fn subscribe(&self, account: &Account, carry: Option<Carry>, delete_at: u64) {
         let id = SubscriptionId::Account(account.did());
         let known = self.store.subscription(&id).await.unwrap();
@@ -121,7 +121,7 @@ impl Carrier {
         self.subscribe(account, Some(account.carry()), 0).await;
     }
 
-    /// Has these spaces frozen on the account's side, and no others. Tells nobody.
+    /// Freezes exactly these spaces for the account, without notifying the worker.
     pub(crate) async fn freeze(&self, account: &Account, frozen: &[ContentId]) {
         let fullness = match frozen {
             [] => Fullness::HasRoom,
@@ -132,8 +132,8 @@ impl Carrier {
         room.await.unwrap();
     }
 
-    /// Has a space carried for an account, and gives the pass.
-    pub(crate) async fn have_carried(
+    /// Hosts a space for an account and returns the pass.
+    pub(crate) async fn host_space(
         &mut self,
         account: &mut Account,
         space: &Constitution,
@@ -141,7 +141,7 @@ impl Carrier {
         self.attach(account).await;
         let pass = account.pass(space, None);
         self.write(1, account, &pass).await;
-        assert!(self.is_held(space).await);
+        assert!(self.is_hosted(space).await);
         pass
     }
 
@@ -150,7 +150,7 @@ impl Carrier {
         self.push(connection, account, version).await;
         let front = &mut self.host.front;
         assert_eq!(front.next_stored(connection).await, [id_of(version)]);
-        front.gone(connection).await;
+        front.disconnect(connection).await;
     }
 
     /// Connects to the account's carry space and pushes a version.
@@ -168,31 +168,30 @@ impl Carrier {
         front.push(connection, version).await;
     }
 
-    /// Has the database fail at a step, and does something that takes it until it has failed there.
-    pub(crate) async fn failing_at(&mut self, step: &str, what: impl AsyncFnOnce(&mut Carrier)) {
+    /// Injects a database failure at `step`, runs `action`, and waits for the failure.
+    pub(crate) async fn failing_at(&mut self, step: &str, action: impl AsyncFnOnce(&mut Fixture)) {
         let failures = &self.host.metrics.store_failures;
         let failed = failures.with_label_values(&["space"]);
         let before = failed.get();
         self.fail_at(step).await;
-        what(self).await;
+        action(self).await;
         let wait = async {
             while failed.get() == before {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(HANGS, wait).await.expect("it fails");
+        timeout(TIMEOUT, wait).await.expect("it fails");
     }
 
-    /// Makes the database fail at a step until [`Carrier::mend`].
+    /// Makes the database fail at a step until [`Fixture::clear_fault`].
     pub(crate) async fn fail_at(&self, step: &str) {
         self.change_schema(format!(
-            "CREATE TRIGGER fails BEFORE {step} BEGIN SELECT RAISE(ABORT, 'told to'); END"
+            "CREATE TRIGGER fails BEFORE {step} BEGIN SELECT RAISE(ABORT, 'injected'); END"
         ))
         .await;
     }
 
-    /// Has it work again.
-    pub(crate) async fn mend(&self) {
+    pub(crate) async fn clear_fault(&self) {
         self.change_schema("DROP TRIGGER fails".to_owned()).await;
     }
 
@@ -205,18 +204,19 @@ impl Carrier {
         connection.close().await.unwrap();
     }
 
-    pub(crate) async fn is_held(&self, space: &Constitution) -> bool {
+    pub(crate) async fn is_hosted(&self, space: &Constitution) -> bool {
         self.store.door(&space.id()).await.unwrap().is_some()
     }
 
-    /// Waits until a space is held, or isn't any more.
-    pub(crate) async fn until_held(&self, space: &Constitution, is_held: bool) {
+    pub(crate) async fn until_hosted(&self, space: &Constitution, is_hosted: bool) {
         let wait = async {
-            while self.is_held(space).await != is_held {
+            while self.is_hosted(space).await != is_hosted {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(HANGS, wait).await.expect("it comes to be so");
+        timeout(TIMEOUT, wait)
+            .await
+            .expect("the condition holds in time");
     }
 
     /// How many passes were read with this result. A pass is counted before it is acknowledged.
@@ -260,7 +260,7 @@ impl Account {
         }
     }
 
-    /// A record of the carry space with a sealed body, among its passes.
+    /// A sealed record in the carry space's passes collection.
     pub(crate) fn record(&mut self, at: &str, body: Object) -> Object {
         self.record_in(PASSES, at, body)
     }

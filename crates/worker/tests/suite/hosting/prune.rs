@@ -1,4 +1,4 @@
-//! A carry space that somebody else has carried as well, until they don't.
+//! Pruning of a carry space once another account's pass no longer references it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,20 +11,22 @@ use minca_record::record_key::owned_key;
 use store::{Reasons, Store};
 use tokio::time::timeout;
 
-use super::carrier::{Account, Carrier, HANGS};
+use super::fixture::{Account, Fixture, TIMEOUT};
 use crate::support::objects;
 use testkit::pen::Draft;
 
-async fn until(is_so: impl AsyncFn() -> bool) {
+async fn until(condition: impl AsyncFn() -> bool) {
     let wait = async {
-        while !is_so().await {
+        while !condition().await {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(HANGS, wait).await.expect("it comes to be so");
+    timeout(TIMEOUT, wait)
+        .await
+        .expect("the condition holds in time");
 }
 
-/// All that the bucket has of a space's versions.
+/// The concatenated segments of a space.
 async fn segments(bucket: &Bucket, space: &ContentId) -> String {
     loop {
         if let Some(all) = listed_segments(bucket, space).await {
@@ -33,7 +35,7 @@ async fn segments(bucket: &Bucket, space: &ContentId) -> String {
     }
 }
 
-/// `None` where the host compacted one of them away after they were listed.
+/// `None` if a listed segment was compacted before it could be read.
 async fn listed_segments(bucket: &Bucket, space: &ContentId) -> Option<String> {
     let mut all = String::new();
     for segment in bucket.list_segments(space).await.unwrap() {
@@ -48,46 +50,49 @@ async fn listed_segments(bucket: &Bucket, space: &ContentId) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_nobody_asks_for_any_more_leaves_the_database_and_the_bucket() {
-    let mut carrier = Carrier::start().await;
+async fn unreferenced_collections_are_pruned_from_the_database_and_the_bucket() {
+    let mut fixture = Fixture::start().await;
     let (mut owner, mut other) = (Account::new(1), Account::new(2));
-    let held = owner.carry.id();
-    carrier.attach(&owner).await;
-    carrier.attach(&other).await;
+    let hosted = owner.carry.id();
+    fixture.attach(&owner).await;
+    fixture.attach(&other).await;
     let pass = other.pass(&owner.carry, Some(&owner.space_key));
-    carrier.write(1, &other, &pass).await;
-    let store = Arc::clone(&carrier.store);
+    fixture.write(1, &other, &pass).await;
+    let store = Arc::clone(&fixture.store);
     let takes_all = async || {
-        let opened = store.open(&held).await.unwrap().unwrap();
+        let opened = store.open(&hosted).await.unwrap().unwrap();
         opened.terms.takes == Takes::All
     };
     until(&takes_all).await;
     let key = owned_key(&owner.pen.did.to_string(), "note");
     let note = owner.record_in("app.notes", &key, Object::new());
-    carrier.write(2, &owner, &note).await;
+    fixture.write(2, &owner, &note).await;
     let own = owner.record("own", Object::new());
-    carrier.write(3, &owner, &own).await;
-    carrier.host.control.flush().await.unwrap();
-    let bucket = Bucket::new(objects(&carrier.host.folder).await, "").unwrap();
-    assert!(segments(&bucket, &held).await.contains("app.notes"));
+    fixture.write(3, &owner, &own).await;
+    fixture.host.control.flush().await.unwrap();
+    let bucket = Bucket::new(objects(&fixture.host.folder).await, "").unwrap();
+    assert!(segments(&bucket, &hosted).await.contains("app.notes"));
 
     let gone = other.pen.write(&Draft::after(&pass, None));
-    carrier.write(4, &other, &gone).await;
+    fixture.write(4, &other, &gone).await;
     until(async || !takes_all().await).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
-    assert_eq!(store.removed_versions(&held).await.unwrap(), []);
-    assert!(segments(&bucket, &held).await.contains("app.notes"), "yet");
+    assert_eq!(store.removed_versions(&hosted).await.unwrap(), []);
+    assert!(
+        segments(&bucket, &hosted).await.contains("app.notes"),
+        "yet"
+    );
 
     // A month later.
     let due = "UPDATE spaces SET delete_at = 1, keep_until = 1 WHERE delete_at IS NOT NULL";
-    carrier.change_schema(due.to_owned()).await;
-    until(async || !segments(&bucket, &held).await.contains("app.notes")).await;
-    until(async || store.removed_versions(&held).await.unwrap().is_empty()).await;
-    assert!(segments(&bucket, &held).await.contains("sys.pass"));
+    fixture.change_schema(due.to_owned()).await;
+    until(async || !segments(&bucket, &hosted).await.contains("app.notes")).await;
+    until(async || store.removed_versions(&hosted).await.unwrap().is_empty()).await;
+    assert!(segments(&bucket, &hosted).await.contains("sys.pass"));
     let progress = Progress::default();
-    let proof = prove_space(&*store, &bucket, &held, Pace::full(), &progress).await;
+    let proof = prove_space(&*store, &bucket, &hosted, Pace::full(), &progress).await;
     let proof = proof.unwrap().unwrap();
     assert_eq!((proof.versions, proof.differences), (1, Vec::new()));
-    let why = store.why_held(&held).await.unwrap().unwrap();
+    let why = store.why_held(&hosted).await.unwrap().unwrap();
     assert!(why.is_held);
 }

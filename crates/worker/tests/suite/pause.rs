@@ -1,9 +1,9 @@
-//! A host that is told to leave its bucket as it is, and to go on.
+//! Pausing and resuming bucket maintenance.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{Running, objects};
+use crate::support::{TestWorker, objects};
 use bucket::{Bucket, Pace, Progress, prove_space};
 use minca_record::constitution::Constitution;
 use minca_record::json::Object;
@@ -13,14 +13,13 @@ use testkit::pen::{Draft, Pen, key, space};
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
-/// Records written and edited: what is dropped of them takes several steps to leave the bucket.
+/// Enough edited records for compaction to need several steps.
 const RECORDS: usize = 400;
 const PER_MESSAGE: usize = 200;
 
-/// A test that waits longer than this hangs.
-const HANGS: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// It looks for something to do all the time.
+/// Jobs scan continuously.
 fn config() -> WorkerConfig {
     WorkerConfig {
         verify_threads: 1,
@@ -30,10 +29,10 @@ fn config() -> WorkerConfig {
     }
 }
 
-async fn write_and_edit(host: &mut Running, held: &Constitution) {
-    host.carry(held).await;
-    host.front.join(1, held.id(), key(1).did()).await;
-    let mut pen = Pen::new(key(1), held);
+async fn write_and_edit(host: &mut TestWorker, hosted: &Constitution) {
+    host.carry(hosted).await;
+    host.front.join(1, hosted.id(), key(1).did()).await;
+    let mut pen = Pen::new(key(1), hosted);
     let firsts = (0..RECORDS).map(|number| pen.write(&Draft::first(&number.to_string(), "words")));
     let firsts: Vec<Object> = firsts.collect();
     let edits = firsts
@@ -52,24 +51,24 @@ async fn write_and_edit(host: &mut Running, held: &Constitution) {
     }
 }
 
-async fn until(mut is_so: impl FnMut() -> bool) {
-    let is_so = async {
-        while !is_so() {
+async fn until(mut condition: impl FnMut() -> bool) {
+    let condition = async {
+        while !condition() {
             tokio::time::sleep(Duration::from_micros(100)).await;
         }
     };
-    tokio::time::timeout(HANGS, is_so).await.unwrap();
+    tokio::time::timeout(TIMEOUT, condition).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_rewritten_or_deleted_until_told_and_then_all_of_it_is() {
+async fn a_pause_suspends_compaction_and_deletion_until_resumed() {
     let folder = tempfile::tempdir().unwrap();
     let counted = Counted::new(objects(&folder).await);
     let through = Arc::new(counted.clone());
-    let mut host = Running::start_through(folder, config(), "db", through.clone()).await;
+    let mut host = TestWorker::start_through(folder, config(), "db", through.clone()).await;
     host.control.pause().await.unwrap();
-    let (held, gone) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
-    write_and_edit(&mut host, &held).await;
+    let (hosted, gone) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
+    write_and_edit(&mut host, &hosted).await;
     host.carry(&gone).await;
     host.control.flush().await.unwrap();
     assert!(host.control.delete(gone.id()).await.unwrap());
@@ -89,7 +88,7 @@ async fn nothing_is_rewritten_or_deleted_until_told_and_then_all_of_it_is() {
     host.control.pause().await.unwrap();
     assert_eq!(compacted.get(), 0);
     let between = host.metrics.segments.get();
-    assert!(between > before, "the step that had begun was ended");
+    assert!(between > before, "the step in progress finished");
     counted.take();
     tokio::time::sleep(Duration::from_millis(200)).await;
     let asked = counted.take();
@@ -101,42 +100,42 @@ async fn nothing_is_rewritten_or_deleted_until_told_and_then_all_of_it_is() {
     assert_eq!(host.metrics.paused.get(), 0);
     eventually!(host.metrics.segments.get() > between);
     eventually_eq!(host.store.spaces_to_delete(Shard(0), 1).await.unwrap(), []);
-    eventually_eq!(host.store.dropped_bodies(&held.id()).await.unwrap(), []);
+    eventually_eq!(host.store.dropped_bodies(&hosted.id()).await.unwrap(), []);
 
     host.control.pause().await.unwrap();
     let bucket = Bucket::new(through, "").unwrap();
     let progress = Progress::default();
-    let proof = prove_space(&*host.store, &bucket, &held.id(), Pace::full(), &progress).await;
+    let proof = prove_space(&*host.store, &bucket, &hosted.id(), Pace::full(), &progress).await;
     let proof = proof.unwrap().unwrap();
     assert_eq!(proof.differences, []);
     assert!(proof.versions >= 2 * RECORDS as u64);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_proven_until_told() {
+async fn a_pause_suspends_scrubbing() {
     let folder = tempfile::tempdir().unwrap();
     let counted = Counted::new(objects(&folder).await);
     let config = WorkerConfig {
         scrub_interval: Duration::ZERO,
         ..config()
     };
-    let host = Running::start_through(folder, config, "db", Arc::new(counted.clone())).await;
+    let host = TestWorker::start_through(folder, config, "db", Arc::new(counted.clone())).await;
     host.control.pause().await.unwrap();
-    let proven = host.metrics.scrubs.with_label_values(&["good"]);
+    let scrubbed = host.metrics.scrubs.with_label_values(&["good"]);
     host.carry(&space(&[&key(1)], &[])).await;
     host.control.flush().await.unwrap();
     counted.take();
     for _ in 0..2 {
-        let before = proven.get();
+        let before = scrubbed.get();
         tokio::time::sleep(Duration::from_millis(100)).await;
         assert_eq!(
-            (proven.get(), counted.take()),
+            (scrubbed.get(), counted.take()),
             (before, Requests::default())
         );
         host.control.resume().await.unwrap();
-        until(|| proven.get() > before).await;
+        until(|| scrubbed.get() > before).await;
         host.control.pause().await.unwrap();
-        // A proof that was under way reads no more.
+        // The scrub in progress stops reading.
         eventually_eq!(
             counted.during(Duration::from_millis(100)).await,
             Requests::default()

@@ -1,37 +1,37 @@
-//! A bucket that takes nothing for a while: how far it is behind is told, and whoever writes
-//! notices nothing.
+//! A bucket outage shows in the lag metric and does not affect writers.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{Running, objects};
+use crate::support::{TestWorker, objects};
 use testkit::bad_vendor::BadVendor;
 use testkit::pen::{Draft, Pen, key, space};
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
 
 #[tokio::test]
-async fn a_bucket_that_takes_nothing_falls_behind_and_devices_write_on() {
+async fn a_bucket_outage_raises_the_lag_and_writes_continue() {
     let folder = tempfile::tempdir().unwrap();
-    let vendor = BadVendor::without_faults(objects(&folder).await);
+    let provider = BadVendor::without_faults(objects(&folder).await);
     let config = WorkerConfig {
         verify_threads: 1,
         flush_after: Duration::from_millis(20),
         ..WorkerConfig::default()
     };
-    let mut host = Running::start_through(folder, config, "db", Arc::new(vendor.clone())).await;
+    let mut host =
+        TestWorker::start_through(folder, config, "db", Arc::new(provider.clone())).await;
     let behind = host.metrics.bucket_lag.with_label_values(&["write"]);
     let bound = host.metrics.bucket_lag_bound.with_label_values(&["write"]);
-    let held = space(&[&key(1)], &[]);
-    host.carry(&held).await;
+    let hosted = space(&[&key(1)], &[]);
+    host.carry(&hosted).await;
     host.control.flush().await.unwrap();
 
-    vendor.fail_one_in(1);
-    vendor.misbehave();
-    host.front.join(1, held.id(), key(1).did()).await;
-    let mut pen = Pen::new(key(1), &held);
+    provider.fail_one_in(1);
+    provider.misbehave();
+    host.front.join(1, hosted.id(), key(1).did()).await;
+    let mut pen = Pen::new(key(1), &hosted);
     let mut written = 0;
-    // Stored all the while.
+    // Writes are acknowledged throughout.
     while behind.get() < 2 {
         let version = pen.write(&Draft::first(&written.to_string(), "words"));
         host.front.push(1, &version).await;
@@ -43,7 +43,7 @@ async fn a_bucket_that_takes_nothing_falls_behind_and_devices_write_on() {
     eventually_eq!(host.metrics.jobs.failing("flush"), 1);
     assert_eq!(host.segments(), 0);
 
-    vendor.behave();
+    provider.behave();
     eventually_eq!(behind.get(), 0);
     eventually!(host.segments() > 0);
     assert!(host.stop().await.0);

@@ -1,9 +1,9 @@
-//! What other clients write to the bucket: taken in while a space is in use, and never touched.
+//! Other writers' segments are ingested while a space is open, and never modified.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::support::{Running, files};
+use crate::support::{TestWorker, files};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
@@ -26,15 +26,15 @@ fn config() -> WorkerConfig {
 }
 
 /// A space's folder in a host's bucket.
-fn folder_of(host: &Running, space: &Constitution) -> PathBuf {
+fn folder_of(host: &TestWorker, space: &Constitution) -> PathBuf {
     host.folder
         .path()
         .join("bucket")
         .join(space.id().to_string())
 }
 
-/// Brings what is in one folder into another, as a service does that keeps them level.
-fn bring(from: &Path, to: &Path) {
+/// Copies new files, like a folder sync service.
+fn sync_folder(from: &Path, to: &Path) {
     for file in files(from.to_owned()) {
         let there = to.join(file.strip_prefix(from).unwrap());
         if !there.exists() {
@@ -46,8 +46,8 @@ fn bring(from: &Path, to: &Path) {
     }
 }
 
-/// Puts a segment there as another client.
-fn put(host: &Running, space: &Constitution, counter: u64, versions: &[&Object]) -> PathBuf {
+/// Writes a segment as another client.
+fn put(host: &TestWorker, space: &Constitution, counter: u64, versions: &[&Object]) -> PathBuf {
     let mut segment = SegmentWriter::new();
     for version in versions {
         segment.push(&version.canonical());
@@ -57,7 +57,7 @@ fn put(host: &Running, space: &Constitution, counter: u64, versions: &[&Object])
     write(host, space, &name, &bytes)
 }
 
-fn write(host: &Running, space: &Constitution, name: &str, bytes: &[u8]) -> PathBuf {
+fn write(host: &TestWorker, space: &Constitution, name: &str, bytes: &[u8]) -> PathBuf {
     let folder = folder_of(host, space).join(OTHER);
     std::fs::create_dir_all(&folder).unwrap();
     let part = folder.join("part.tmp");
@@ -66,27 +66,27 @@ fn write(host: &Running, space: &Constitution, name: &str, bytes: &[u8]) -> Path
     folder.join(name)
 }
 
-async fn holds(host: &Running, space: &Constitution, versions: &[ContentId]) -> bool {
+async fn holds(host: &TestWorker, space: &Constitution, versions: &[ContentId]) -> bool {
     let held = host.store.versions(&space.id(), versions, usize::MAX).await;
     held.unwrap().len() == versions.len()
 }
 
-fn pulled(host: &Running, outcome: &str) -> u64 {
+fn pulled(host: &TestWorker, outcome: &str) -> u64 {
     host.metrics.pulled.with_label_values(&[outcome]).get()
 }
 
 #[tokio::test]
-async fn two_hosts_whose_folders_are_kept_level_see_each_others_versions() {
+async fn hosts_with_synced_folders_see_each_others_versions() {
     let space = space(&[&key(1)], &[]);
     let mut pen = Pen::new(key(1), &space);
-    // What is being taken in isn't noted as being in the bucket yet, and would be written anew.
+    // A timed flush could rewrite pulled versions before their segment is recorded.
     let config = || WorkerConfig {
         flush_after: Duration::from_secs(3_600),
         ..config()
     };
     let mut hosts = [
-        Running::start(config()).await,
-        Running::start(config()).await,
+        TestWorker::start(config()).await,
+        TestWorker::start(config()).await,
     ];
     for host in &mut hosts {
         host.carry(&space).await;
@@ -99,13 +99,13 @@ async fn two_hosts_whose_folders_are_kept_level_see_each_others_versions() {
         hosts[from].front.join(2, space.id(), key(1).did()).await;
         hosts[from].front.push(2, &version).await;
         hosts[from].front.next_stored(2).await;
-        hosts[from].front.gone(2).await;
+        hosts[from].front.disconnect(2).await;
         hosts[from].control.flush().await.unwrap();
-        bring(
+        sync_folder(
             &folder_of(&hosts[from], &space),
             &folder_of(&hosts[to], &space),
         );
-        // Whoever is connected there has it at once.
+        // The other host pushes it to its peers.
         while hosts[to].front.next_pushed(1).await != id_of(&version) {}
         assert!(holds(&hosts[to], &space, &all).await);
         let id = space.id();
@@ -114,17 +114,17 @@ async fn two_hosts_whose_folders_are_kept_level_see_each_others_versions() {
     }
     for host in &hosts {
         host.control.flush().await.unwrap();
-        assert_eq!(host.segments(), 3, "nobody writes the other's anew");
+        assert_eq!(host.segments(), 3, "pulled versions are not flushed again");
     }
 }
 
 #[tokio::test]
-async fn what_is_no_segment_is_passed_over_and_what_waits_is_read_again() {
+async fn invalid_segments_are_skipped_and_incomplete_ones_are_retried() {
     let space = space(&[&key(1)], &[]);
     let mut pen = Pen::new(key(1), &space);
     let first = pen.write(&Draft::first("changes", "one"));
     let second = pen.write(&Draft::after(&first, Some("two")));
-    let mut host = Running::start(config()).await;
+    let mut host = TestWorker::start(config()).await;
     host.carry(&space).await;
     let damaged = write(
         &host,
@@ -155,10 +155,10 @@ async fn what_is_no_segment_is_passed_over_and_what_waits_is_read_again() {
 }
 
 #[tokio::test]
-async fn what_others_wrote_is_never_rewritten_or_deleted_and_what_they_take_away_is_written_anew() {
+async fn foreign_segments_are_never_modified_and_are_replaced_if_removed() {
     let space = space(&[&key(1)], &[]);
     let mut pen = Pen::new(key(1), &space);
-    let mut host = Running::start(WorkerConfig {
+    let mut host = TestWorker::start(WorkerConfig {
         compact_after: Duration::ZERO,
         ..config()
     })
@@ -166,7 +166,7 @@ async fn what_others_wrote_is_never_rewritten_or_deleted_and_what_they_take_away
     host.carry(&space).await;
     let mut theirs = Vec::new();
     let mut ids = Vec::new();
-    // As many small segments as make a compaction worth it, with bodies that are superseded.
+    // Enough small segments with superseded bodies to trigger compaction.
     let mut last = pen.write(&Draft::first("changes", "version"));
     for counter in 1..=12 {
         theirs.push(put(&host, &space, counter, &[&last]));
@@ -181,7 +181,7 @@ async fn what_others_wrote_is_never_rewritten_or_deleted_and_what_they_take_away
     eventually!(compacted.get() > 0);
     assert!(theirs.iter().all(|file| file.exists()));
 
-    // What they take away is in the host's own segments then.
+    // When the other client deletes a segment, the host backs up its versions itself.
     std::fs::remove_file(&theirs[0]).unwrap();
     let keys = async || host.store.segment_keys(&space.id()).await.unwrap();
     let is_forgotten = async || {
@@ -206,10 +206,10 @@ async fn what_others_wrote_is_never_rewritten_or_deleted_and_what_they_take_away
 }
 
 #[tokio::test]
-async fn a_copy_that_is_refused_is_not_taken_for_the_genuine_version() {
+async fn a_refused_copy_does_not_count_as_a_backup() {
     let space = space(&[&key(1)], &[]);
     let genuine = Pen::new(key(1), &space).write(&Draft::first("changes", "genuine words"));
-    let mut host = Running::start(WorkerConfig {
+    let mut host = TestWorker::start(WorkerConfig {
         flush_after: Duration::from_secs(3_600),
         ..config()
     })
