@@ -149,7 +149,9 @@ mod tests {
 
     #[test]
     fn every_limit_is_passed_on_by_itself() {
-        let defaults = super::super::load::defaults();
+        let mut defaults = super::super::load::defaults();
+        // The hold timeout includes the lease.
+        defaults.lease_seconds = 0;
         let all = |config: &Config| format!("{:?} {:?}", config.front(), config.worker());
         let before = all(&defaults);
         let table = super::super::load::to_table(&defaults);
