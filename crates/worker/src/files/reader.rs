@@ -191,8 +191,9 @@ impl FileReader {
             };
             match stream.next().await {
                 Some(Ok(bytes)) => buffer.extend_from_slice(&bytes),
-                Some(Err(_)) | None => {
+                ended => {
                     *body = None;
+                    self.ok_or_log(ended.transpose());
                     if !self.consume_attempt() {
                         return None;
                     }

@@ -70,11 +70,16 @@ impl SpaceMemory {
     /// most one share at a time.
     pub(crate) fn share(self: &Arc<Self>, space: ContentId) -> MemoryShare {
         let (sender, directive) = watch::channel(Directive::Wait);
+        let mut is_exhausted = self.is_exhausted.subscribe();
+        // A space that opens under pressure needs the signal too.
+        if *is_exhausted.borrow() {
+            is_exhausted.mark_changed();
+        }
         let share = MemoryShare {
             memory: Arc::clone(self),
             space,
             directive,
-            is_exhausted: self.is_exhausted.subscribe(),
+            is_exhausted,
             reported: Usage::default(),
             is_report_due: false,
         };
@@ -198,4 +203,21 @@ fn is_significant_change(reported: &Usage, usage: &Usage) -> bool {
         || differs(reported.bytes, usage.bytes)
         || differs(reported.reclaimable, usage.reclaimable)
         || reported.last_active + MIN_MILLIS < usage.last_active
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_space_opened_under_pressure_is_signalled() {
+        let metrics = WorkerMetrics::register(&prometheus::Registry::new()).unwrap();
+        let memory = Arc::new(SpaceMemory::new(1 << 30, &metrics));
+        memory.is_exhausted.send_replace(true);
+        let mut share = memory.share(ContentId::of(b"space"));
+        let signal = share.pressure().now_or_never();
+        assert!(matches!(signal, Some(Pressure::Exhausted(true))));
+    }
 }
