@@ -11,9 +11,5 @@ CREATE TABLE watermark (
 
 INSERT INTO watermark VALUES (true, 0, 0, false);
 
--- Counts acquisitions of a shard's lease and commits of versions under it. Separate from `leases`,
--- so that a commit never locks a row that lease renewal needs.
-CREATE TABLE shard_writes (
-    shard  integer PRIMARY KEY,
-    writes bigint  NOT NULL
-);
+-- Counts acquisitions of the lease and commits of versions under it.
+ALTER TABLE leases ADD COLUMN writes bigint NOT NULL DEFAULT 0;

@@ -24,3 +24,13 @@ CREATE TABLE schema_compatibility (
 -- checker detects unfenced writes.
 CREATE FUNCTION lease_is_current(lease leases, holder bytea, term bigint) RETURNS boolean
     LANGUAGE sql IMMUTABLE AS 'SELECT lease.holder = holder AND lease.term = term';
+
+-- Counts acquisitions of a shard's lease and commits of versions under it. Separate from `leases`,
+-- so that a commit never locks a row that lease renewal needs.
+CREATE TABLE shard_writes (
+    shard  integer PRIMARY KEY,
+    writes bigint  NOT NULL
+);
+
+INSERT INTO shard_writes SELECT shard, writes FROM leases;
+ALTER TABLE leases DROP COLUMN writes;

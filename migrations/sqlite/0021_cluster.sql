@@ -18,3 +18,13 @@ CREATE TABLE schema_compatibility (
     version        INTEGER PRIMARY KEY,
     oldest_program INTEGER NOT NULL
 ) STRICT;
+
+-- Counts acquisitions of a shard's lease and commits of versions under it. Separate from `leases`,
+-- so that a commit never locks a row that lease renewal needs.
+CREATE TABLE shard_writes (
+    shard  INTEGER PRIMARY KEY,
+    writes INTEGER NOT NULL
+) STRICT;
+
+INSERT INTO shard_writes SELECT shard, writes FROM leases;
+ALTER TABLE leases DROP COLUMN writes;
