@@ -12,9 +12,16 @@ use super::error::AdminError;
 /// Backs up everything committed so far, and responds when that has finished.
 #[utoipa::path(post, path = "/admin/flush", responses((status = NO_CONTENT), AdminError))]
 pub(super) async fn flush(State(admin): State<Arc<Admin>>) -> Result<StatusCode, AdminError> {
-    let control = admin.control.clone();
+    let (control, service) = (admin.control.clone(), admin.service.clone());
     let flushed = admin.audited(AuditEvent::new("flush"), async move {
         control.flush().await?;
+        if let Some(service) = service
+            && !service.flush().await
+        {
+            return Err(AdminError::unavailable(
+                "not all subscriptions could be backed up; this process's log gives the cause",
+            ));
+        }
         Ok(StatusCode::NO_CONTENT)
     });
     flushed.await

@@ -200,12 +200,18 @@ impl Admin {
                 };
                 let replaces = before.as_ref().map(|before| before.revision);
                 let mut subscription = before.unwrap_or_else(|| Subscription::new(id, now));
+                let paid_until = subscription.paid_until;
                 change(&mut subscription);
+                if subscription.paid_until < paid_until {
+                    // A backup that is written but not yet recorded looks like a database rollback,
+                    // and merging it would restore the paid time.
+                    let _ = service.back_up(&id).await;
+                }
                 subscription.revision += 1;
                 let next = SubscriptionChange::new(&subscription, replaces);
                 if admin.hosting.write_subscription(&next).await? != Written::Changed {
                     // The change is committed; the leader retries a backup that is late.
-                    let _ = service.wait_for_backup(&id, subscription.revision).await;
+                    let _ = service.back_up(&id).await;
                     return Ok(SubscriptionView::of(&subscription, service.policy(), now));
                 }
             }

@@ -138,13 +138,23 @@ impl Handler {
         }))
     }
 
+    pub(super) async fn back_up(&self, id: &SubscriptionId) -> Result<(), ApiError> {
+        self.service.back_up(id).await.map_err(|error| {
+            // No job reports a bucket that only this process cannot reach.
+            tracing::warn!(%error, "could not back up a subscription; check the bucket");
+            ApiError::unavailable()
+        })
+    }
+
     /// Waits until the subscription's state is in effect and backed up (08 §14.2). Replays wait too,
     /// because the original request may have timed out here.
     pub(super) async fn propagate(&self, id: &SubscriptionId) -> Result<(), ApiError> {
         let Some(subscription) = self.service.store.subscription(id).await? else {
             return Ok(());
         };
-        self.service.propagate(id, subscription.revision).await?;
+        let (applied, backed_up) = tokio::join!(self.service.wait_applied(id), self.back_up(id));
+        backed_up?;
+        applied?;
         if let Some(carry) = &subscription.carry {
             // A carry space that was attached before may already hold acknowledged passes.
             self.service.wait_for_passes(&carry.space).await?;

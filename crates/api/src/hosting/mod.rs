@@ -3,6 +3,7 @@
 //! The payment and reminder endpoints are not implemented and return 404.
 
 mod attach;
+mod backup;
 mod handler;
 mod jobs;
 mod limits;

@@ -23,7 +23,7 @@ pub(super) const PAGE: usize = 500;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a request waits for the bucket or for another process.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Access to the host's subscriptions. It needs no local worker and runs no tasks.
 #[derive(Clone)]
@@ -72,38 +72,9 @@ impl SubscriptionService {
         &self.policy
     }
 
-    /// Waits until shard owners have applied a committed change and the leader has backed it up.
-    pub(super) async fn propagate(
-        &self,
-        id: &SubscriptionId,
-        revision: u64,
-    ) -> Result<(), ControlError> {
-        let (applied, backed_up) =
-            tokio::join!(self.wait_applied(id), self.wait_for_backup(id, revision));
-        applied.and(backed_up)
-    }
-
     /// Waits until shard owners have applied all changes to the subscription's spaces.
     pub(crate) async fn wait_applied(&self, id: &SubscriptionId) -> Result<(), ControlError> {
         self.control.wait_applied(Scope::Subscription(*id)).await
-    }
-
-    /// Waits until the bucket has `revision` or a later one.
-    ///
-    /// # Errors
-    /// The store's, or [`ControlError::Pending`] after 10 s. The leader keeps retrying the backup.
-    pub async fn wait_for_backup(
-        &self,
-        id: &SubscriptionId,
-        revision: u64,
-    ) -> Result<(), ControlError> {
-        let is_backed_up = || self.store.is_documented(id, revision);
-        if is_backed_up().await? {
-            return Ok(());
-        }
-        self.control.publish(Topic::Subscriptions).await;
-        self.wait_until(Topic::SubscriptionsBackedUp, is_backed_up)
-            .await
     }
 
     /// Waits until the owner of a carry space has applied its pending passes.
@@ -111,28 +82,11 @@ impl SubscriptionService {
         &self,
         carry_space: &ContentId,
     ) -> Result<(), ControlError> {
-        let is_applied = || async {
-            Ok(self
-                .store
-                .changed_passes_of(carry_space, 1)
-                .await?
-                .is_empty())
-        };
         // The owner publishes this topic after applying passes.
-        self.wait_until(Topic::Control, is_applied).await
-    }
-
-    async fn wait_until<F>(
-        &self,
-        topic: Topic,
-        condition: impl Fn() -> F,
-    ) -> Result<(), ControlError>
-    where
-        F: Future<Output = Result<bool, StoreError>>,
-    {
-        let mut listener = self.cluster.listen(topic, POLL_INTERVAL);
+        let mut listener = self.cluster.listen(Topic::Control, POLL_INTERVAL);
+        let pending = || self.store.changed_passes_of(carry_space, 1);
         let wait = async {
-            while !condition().await? {
+            while !pending().await?.is_empty() {
                 listener.changed().await;
             }
             Ok(())

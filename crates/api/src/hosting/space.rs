@@ -71,8 +71,7 @@ impl Handler {
             });
             let Some(Handed { subscription, pass }) = validated.await?? else {
                 // No change, but this may be the retry of a request whose backup timed out.
-                let revision = replaces.unwrap_or_default();
-                return Ok(self.service.wait_for_backup(&id, revision).await?);
+                return self.back_up(&id).await;
             };
             if store.is_suspended(&Suspended::Space(space)).await? {
                 let cause = "this host doesn't carry the space";

@@ -3,18 +3,21 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use api::admin::{AddressList, Admin, AdminToken};
 use api::hosting::Settings;
+use futures::StreamExt;
 use futures::future::join_all;
 use hosting::policy::Policy;
 use hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::derive::identity_key;
 use store::postgres::{PostgresOptions, migrate};
-use store::{PostgresStore, SubscriptionChange};
+use store::{Control, Holder, PostgresStore, SubscriptionChange, WorkerInfo, WorkerLoad};
 use tempfile::TempDir;
 use testkit::eventually;
 use testkit::postgres_server::Server;
+use tokio::net::TcpListener;
 
-use super::attach::{Call, DAY, attach_body, status};
+use super::attach::{Call, DAY, attach_body, secret, status};
 use super::{Host, NOW, assert_error, key, settings};
 
 struct Cluster {
@@ -38,6 +41,31 @@ impl Cluster {
     async fn add(&self, settings: &Settings, policy: Policy, clock: fn() -> u64) -> Host {
         let store = Arc::new(PostgresStore::open(&self.options).await.unwrap());
         Host::follower(store, Arc::clone(&self.folder), settings, policy, clock).await
+    }
+
+    /// Sends one request to an admin API in `host`'s process, and returns the status code.
+    async fn admin(&self, host: &Host, method_and_path: &str, body: &str) -> u16 {
+        let store = Arc::new(PostgresStore::open(&self.options).await.unwrap());
+        let admin = Admin {
+            control: Control::new(store.clone()),
+            hosting: store.clone(),
+            audit: store.clone(),
+            addresses: Arc::new(AddressList::start(store.clone()).await.unwrap()),
+            service: Some(Arc::clone(&host.service)),
+            clock: now,
+            store,
+        };
+        let routes = api::admin::routes(admin, AdminToken::new("token".to_owned()));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(axum::serve(listener, routes).into_future());
+        let request = format!(
+            "{method_and_path} HTTP/1.1\r\nHost: host\r\nAuthorization: Bearer token\r\n\
+             Connection: close\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let response = member::raw::http(address, request.as_bytes(), Duration::from_secs(60));
+        response.await.unwrap().status
     }
 }
 
@@ -103,22 +131,15 @@ async fn limits_are_shared_survive_a_restart_and_ignore_unknown_keys() {
 }
 
 #[tokio::test]
-async fn a_follower_waits_for_the_leaders_backup_and_replays_have_no_effect_anywhere() {
+async fn a_request_writes_its_backup_without_a_leader_and_replays_have_no_effect_anywhere() {
     let (cluster, settings) = (Cluster::start().await, settings());
     let add = || cluster.add(&settings, Policy::free(None), || NOW);
     let (follower, leader) = (add().await, add().await);
     let subscriber = key("subscription");
     let attach = Call::new("PUT", &subscriber, attach_body(&key("account"), None), NOW);
-    let request = async {
-        assert_eq!(status(&attach.send(&follower).await)["carrying"], true);
-        assert_eq!(follower.backup(), follower.row().await);
-    };
-    let election = async {
-        eventually!(leader.row().await.is_some());
-        assert_eq!(leader.backup(), None);
-        leader.lead().await;
-    };
-    tokio::join!(request, election);
+    assert_eq!(status(&attach.send(&follower).await)["carrying"], true);
+    assert_eq!(follower.backup(), follower.row().await);
+    leader.lead().await;
 
     let revision = leader.row().await.unwrap().revision;
     let detach = Call::new("DELETE", &subscriber, Vec::new(), NOW);
@@ -167,4 +188,60 @@ async fn only_the_current_leader_runs_jobs_and_any_instance_sweeps_on_request() 
     new.store.write_subscription(&insert).await.unwrap();
     old.lead().await;
     eventually!(old.row().await.is_none());
+}
+
+#[tokio::test]
+async fn an_operators_flush_and_the_last_workers_stop_include_subscriptions() {
+    let cluster = Cluster::start().await;
+    let host = cluster.add(&settings(), Policy::paid(), now).await;
+    let (bucket, secret) = (host.bucket().await, secret());
+    let backups = || bucket.list_subscriptions(&secret).count();
+    let subscribe = async |n| {
+        let row = Subscription::new(SubscriptionId::Account(identity_key(&[n; 32]).did()), NOW);
+        let change = SubscriptionChange::new(&row, None);
+        host.store.write_subscription(&change).await.unwrap();
+    };
+    join_all((0..10).map(&subscribe)).await;
+    // A file where a folder has to be.
+    let obstacle = cluster.folder.path().join("bucket/host/revisions");
+    std::fs::create_dir_all(obstacle.parent().unwrap()).unwrap();
+    std::fs::write(&obstacle, b"").unwrap();
+    assert_eq!(cluster.admin(&host, "POST /admin/flush", "").await, 503);
+    assert!(!host.service.flush_if_last().await);
+    std::fs::remove_file(&obstacle).unwrap();
+    assert_eq!(cluster.admin(&host, "POST /admin/flush", "").await, 204);
+    assert_eq!(backups().await, 10);
+
+    subscribe(10).await;
+    let other = WorkerInfo {
+        id: Holder([2; 16]),
+        name: "other".to_owned(),
+        address: None,
+        version: "0".to_owned(),
+    };
+    let (load, ttl) = (WorkerLoad::default(), Duration::from_secs(3_600));
+    host.store.heartbeat(&other, load, &[], ttl).await.unwrap();
+    for (is_draining, expected) in [(false, 10), (true, 11)] {
+        host.store
+            .set_draining(other.id, is_draining)
+            .await
+            .unwrap();
+        assert!(host.service.flush_if_last().await);
+        assert_eq!(backups().await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_late_backup_does_not_undo_a_shortened_paid_period() {
+    let cluster = Cluster::start().await;
+    let host = cluster.add(&settings(), Policy::paid(), now).await;
+    let id = SubscriptionId::Account(key("subscription").did());
+    let route = format!("PUT /admin/subscriptions/{id}/paid-until");
+    for at in [NOW + DAY, NOW] {
+        // A slow writer records a superseded revision.
+        host.store.mark_documented(&id, 0).await.unwrap();
+        let body = format!(r#"{{"at":{at}}}"#);
+        assert_eq!(cluster.admin(&host, &route, &body).await, 200);
+        assert_eq!(host.backup().unwrap().paid_until, at);
+    }
 }

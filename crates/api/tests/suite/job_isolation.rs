@@ -9,7 +9,7 @@ use hosting::policy::Policy;
 use hosting::subscription::{Subscription, SubscriptionId};
 use jobs::JobMetrics;
 use minca_record::content_id::ContentId;
-use store::{SqliteStore, SubscriptionChange, Subscriptions};
+use store::{ClusterStore, SqliteStore, SubscriptionChange, Subscriptions, Topic};
 use testkit::bad_vendor::{BadVendor, PutFault};
 use testkit::eventually;
 use tokio::sync::watch;
@@ -63,13 +63,11 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
     eventually!(objects.broken_puts() > 0);
 
     let (healthy, revision) = subscribe(healthy, now() + 86_400).await;
-    service.wait_for_backup(&healthy, revision).await.unwrap();
+    store.notify(Topic::Subscriptions).await.unwrap();
+    eventually!(store.is_documented(&healthy, revision).await.unwrap());
     assert!(store.subscription(&lapsed).await.unwrap().is_some());
     objects.let_go();
-    service
-        .wait_for_backup(&stuck, stuck_revision)
-        .await
-        .unwrap();
+    eventually!(store.is_documented(&stuck, stuck_revision).await.unwrap());
     eventually!(store.subscription(&lapsed).await.unwrap().is_none());
     jobs.stop().await;
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use api::hosting::LeaderJobs;
+use api::hosting::{LeaderJobs, SubscriptionService};
 use link::{Credentials, Multiplexer};
 use store::Holder;
 use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
@@ -18,6 +18,7 @@ use crate::metrics_server::{NotReady, ReadyCheck};
 pub(super) struct WorkerRole {
     worker: Arc<Worker>,
     leader_jobs: Option<LeaderJobs>,
+    subscriptions: Option<Arc<SubscriptionService>>,
     multiplexer: Multiplexer,
     link: Option<LinkServer>,
 }
@@ -61,6 +62,7 @@ impl WorkerRole {
         Ok(WorkerRole {
             worker,
             leader_jobs,
+            subscriptions: services.subscriptions.clone(),
             multiplexer,
             link,
         })
@@ -95,7 +97,11 @@ impl WorkerRole {
         if let Some(jobs) = &self.leader_jobs {
             jobs.stop().await;
         }
-        self.worker.stop().await
+        let is_complete = self.worker.stop().await;
+        match &self.subscriptions {
+            Some(service) if is_complete => service.flush_if_last().await,
+            _ => is_complete,
+        }
     }
 
     /// Delivers the final acknowledgements to the front-ends, then closes the port.

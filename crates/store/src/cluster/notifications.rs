@@ -19,8 +19,6 @@ pub enum Topic {
     Maintenance,
     /// A subscription changed.
     Subscriptions,
-    /// Subscriptions were backed up to the bucket.
-    SubscriptionsBackedUp,
     /// The suspended client addresses changed.
     Addresses,
 }
@@ -33,7 +31,6 @@ impl Topic {
             Topic::Control => "control",
             Topic::Maintenance => "maintenance",
             Topic::Subscriptions => "subscriptions",
-            Topic::SubscriptionsBackedUp => "subscriptions_backed_up",
             Topic::Addresses => "addresses",
         }
     }

@@ -1,14 +1,13 @@
-//! Backs up subscriptions to the bucket, each independently of the others (08 §14.2).
+//! Completes pending subscription backups and deletes those of swept subscriptions (08 §14.2).
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::{SubscriptionBackup, delete_document, document_subscription};
+use bucket::delete_document;
 use hosting::subscription::SubscriptionId;
 use jobs::{Error, Job, Next, Queue, Runner};
-use store::{LeaderLease, StoreError, Topic};
+use store::{LeaderLease, StoreError};
 
-use crate::hosting::restore::merge_backup;
 use crate::hosting::service::{POLL_INTERVAL, SubscriptionService};
 
 #[derive(Clone)]
@@ -32,7 +31,6 @@ pub(super) fn spawn(
     };
     let job = Job::new("subscription_backup")
         .concurrency(4)
-        // With jitter still below a request's timeout, so that the first request after an outage succeeds.
         .backoff(Duration::from_millis(250), Duration::from_secs(4))
         .timeout(Duration::from_secs(300));
     runner.spawn(job, &context.backups, context.clone(), back_up);
@@ -63,7 +61,9 @@ async fn back_up(context: Context, id: SubscriptionId) -> Result<Next, Error> {
     let (store, bucket, secret) = (&*service.store, &service.bucket, &*service.secret);
     // The bucket cannot check the term. A write that slips through touches only superseded revisions.
     service.cluster.check_leader(&context.lease).await?;
-    let Some(subscription) = store.subscription(&id).await? else {
+    if store.subscription(&id).await?.is_some() {
+        service.write_backup(&id).await?;
+    } else {
         let swept = store
             .documents_to_delete(context.backups.scan_limit())
             .await?;
@@ -72,42 +72,6 @@ async fn back_up(context: Context, id: SubscriptionId) -> Result<Next, Error> {
         {
             delete_document(store, bucket, secret, &id, revision).await?;
         }
-        return Ok(Next::Done);
-    };
-    if store.is_documented(&id, subscription.revision).await? {
-        return Ok(Next::Done);
     }
-    let mut nonce = [0; 12];
-    getrandom::fill(&mut nonce)?;
-    if document_subscription(store, bucket, secret, nonce, &subscription).await? {
-        service.control.publish(Topic::SubscriptionsBackedUp).await;
-        return Ok(Next::Done);
-    }
-    match service.reconcile(&id).await? {
-        true => Ok(Next::Continue),
-        false => Err("a subscription changed during its backup".into()),
-    }
-}
-
-impl SubscriptionService {
-    /// Merges a subscription's backup into its row. Returns whether the row changed.
-    pub(super) async fn reconcile(&self, id: &SubscriptionId) -> Result<bool, Error> {
-        let backup = self.bucket.subscription_backup(id, &self.secret).await?;
-        if let SubscriptionBackup::Unreadable(_) = backup {
-            return Err(
-                "a subscription's latest backup is damaged or has a newer format: upgrade \
-                        Holdfast, or restore the object from a copy of the bucket"
-                    .into(),
-            );
-        }
-        let is_changed = merge_backup(&*self.store, id, &backup, self.deadline(0).await?).await?;
-        if is_changed {
-            tracing::info!("merged a subscription's backup into the database");
-            self.control.notify().await;
-            // The merged row either equals the backup or needs a new one.
-            self.control.publish(Topic::SubscriptionsBackedUp).await;
-            self.control.publish(Topic::Subscriptions).await;
-        }
-        Ok(is_changed)
-    }
+    Ok(Next::Done)
 }

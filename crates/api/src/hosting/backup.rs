@@ -1,0 +1,100 @@
+//! Writes subscriptions to the bucket (08 §14.2).
+//!
+//! Any process may do so without a lock: each revision has its own key and a sweep leaves a tombstone,
+//! so a late write only adds a superseded object.
+
+use bucket::{SubscriptionBackup, document_subscription};
+use futures::future::join_all;
+use hosting::subscription::SubscriptionId;
+use jobs::Error;
+use store::Topic;
+use tokio::time::timeout;
+
+use super::attach::MAX_ATTEMPTS;
+use super::restore::merge_backup;
+use super::service::{SubscriptionService, WAIT_TIMEOUT};
+
+/// Subscriptions that a flush backs up concurrently.
+const FLUSH_BATCH: usize = 8;
+
+impl SubscriptionService {
+    /// Backs up all pending subscriptions. Returns whether that succeeded, and logs the cause if not.
+    pub(crate) async fn flush(&self) -> bool {
+        let result = self.back_up_pending().await;
+        if let Err(error) = &result {
+            tracing::warn!(%error, "could not back up all subscriptions; check the bucket");
+        }
+        result.is_ok()
+    }
+
+    /// Backs up all pending subscriptions, unless a worker remains to do so as the leader. Call it
+    /// after this process's worker has stopped. Returns false after a failure, which it logs.
+    pub async fn flush_if_last(&self) -> bool {
+        let snapshot = self.cluster.cluster_snapshot().await;
+        let workers = snapshot.map(|it| it.workers).unwrap_or_default();
+        workers.iter().any(|it| !it.is_draining) || self.flush().await
+    }
+
+    async fn back_up_pending(&self) -> Result<(), Error> {
+        let (mut last, mut outcome) = (None, Ok(()));
+        loop {
+            let batch = self
+                .store
+                .subscriptions_to_document(last.as_ref(), FLUSH_BATCH);
+            let mut batch = batch.await?;
+            let results = join_all(batch.iter().map(|it| self.back_up(&it.id))).await;
+            // If the whole bucket is down, do not wait for each batch to fail in turn.
+            let is_last = batch.len() < FLUSH_BATCH || results.iter().all(Result::is_err);
+            outcome = results.into_iter().fold(outcome, Result::and);
+            if is_last {
+                return outcome;
+            }
+            last = batch.pop();
+        }
+    }
+
+    /// [`Self::write_backup`] with a request's timeout. The leader retries a failed backup.
+    pub(crate) async fn back_up(&self, id: &SubscriptionId) -> Result<(), Error> {
+        let result = timeout(WAIT_TIMEOUT, Box::pin(self.write_backup(id))).await;
+        result.map_err(|_| "a subscription's backup timed out")?
+    }
+
+    /// Writes the subscription's current revision, unless it is backed up or was swept.
+    pub(super) async fn write_backup(&self, id: &SubscriptionId) -> Result<(), Error> {
+        let (store, bucket, secret) = (&*self.store, &self.bucket, &*self.secret);
+        for _ in 0..MAX_ATTEMPTS {
+            let Some(row) = store.subscription(id).await? else {
+                return Ok(());
+            };
+            let mut nonce = [0; 12];
+            getrandom::fill(&mut nonce)?;
+            if store.is_documented(id, row.revision).await?
+                || document_subscription(store, bucket, secret, nonce, &row).await?
+            {
+                return Ok(());
+            }
+            self.reconcile(id).await?;
+        }
+        Err("a subscription kept changing during its backup".into())
+    }
+
+    /// Merges a subscription's backup into its row. Returns whether the row changed.
+    pub(super) async fn reconcile(&self, id: &SubscriptionId) -> Result<bool, Error> {
+        let backup = self.bucket.subscription_backup(id, &self.secret).await?;
+        if let SubscriptionBackup::Unreadable(_) = backup {
+            return Err(
+                "a subscription's latest backup is damaged or has a newer format: upgrade \
+                        Holdfast, or restore the object from a copy of the bucket"
+                    .into(),
+            );
+        }
+        let is_changed = merge_backup(&*self.store, id, &backup, self.deadline(0).await?).await?;
+        if is_changed {
+            tracing::info!("merged a subscription's backup into the database");
+            self.control.notify().await;
+            // The merged row may need a new backup.
+            self.control.publish(Topic::Subscriptions).await;
+        }
+        Ok(is_changed)
+    }
+}
