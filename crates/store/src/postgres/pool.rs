@@ -9,7 +9,7 @@ use std::time::Duration;
 use backon::{ExponentialBuilder, Retryable};
 use parking_lot::Mutex;
 use sqlx::{Connection, PgConnection};
-use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use super::connect::{Connector, Session};
@@ -25,7 +25,7 @@ const WAIT_FOR_CONNECTION: Duration = Duration::from_secs(5);
 /// A connection that has been idle this long is pinged before use.
 const PING_AFTER: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
-/// Both limits are enforced whenever a connection is returned.
+/// Both limits are enforced whenever an unreserved connection is returned.
 const MAX_IDLE: Duration = Duration::from_secs(600);
 const MAX_LIFETIME: Duration = Duration::from_secs(1_800);
 /// The initial backoff after a failure to connect.
@@ -41,16 +41,31 @@ pub(super) struct Pool {
     retry_for: Duration,
     /// Set while connecting fails: the cause, and the earliest time for another attempt.
     last_failure: Mutex<Option<(String, Instant)>>,
-    /// One permit per unreserved connection.
-    general: Semaphore,
-    general_size: u32,
+    general: Partition,
     /// Reserved for the registry, snapshots, and lease acquisition and release.
-    coordination: Semaphore,
+    coordination: Partition,
     /// Reserved separately, because clients can trigger snapshots.
-    heartbeat: Semaphore,
+    heartbeat: Partition,
+    detector: RollbackDetector,
+}
+
+/// The connections of one class of traffic. A permit alone would reserve nothing once the server
+/// refuses new connections.
+struct Partition {
+    size: u32,
+    permits: Semaphore,
     /// The most recently used connection is last.
     idle: Mutex<Vec<Idle>>,
-    detector: RollbackDetector,
+}
+
+impl Partition {
+    fn new(size: u32) -> Partition {
+        Partition {
+            size,
+            permits: Semaphore::new(size as usize),
+            idle: Mutex::default(),
+        }
+    }
 }
 
 struct Idle {
@@ -62,7 +77,6 @@ struct Idle {
 impl Pool {
     /// No connection yet.
     pub(super) fn new(options: &PostgresOptions) -> Pool {
-        let general_size = options.connections - RESERVED_CONNECTIONS;
         Pool {
             connector: options.connector.clone(),
             // The pooler was checked when the store was opened.
@@ -73,11 +87,9 @@ impl Pool {
             // Shorter than the renewal timeout, so that a failed renewal reports the cause.
             retry_for: (options.lease / 5).clamp(PING_TIMEOUT, WAIT_FOR_CONNECTION),
             last_failure: Mutex::default(),
-            general: Semaphore::new(general_size as usize),
-            general_size,
-            coordination: Semaphore::new(1),
-            heartbeat: Semaphore::new(1),
-            idle: Mutex::new(Vec::new()),
+            general: Partition::new(options.connections - RESERVED_CONNECTIONS),
+            coordination: Partition::new(1),
+            heartbeat: Partition::new(1),
             detector: RollbackDetector::default(),
         }
     }
@@ -88,42 +100,37 @@ impl Pool {
 
     /// A connection that answers, or answered a moment ago.
     pub(super) async fn get(&self) -> Result<PoolConnection<'_>, StoreError> {
-        self.checkout(self.general.acquire()).await
+        self.checkout(&self.general).await
     }
 
     /// Like [`Pool::get`], but may use the connection reserved for coordination.
     pub(super) async fn get_for_coordination(&self) -> Result<PoolConnection<'_>, StoreError> {
-        self.get_reserved(&self.coordination).await
+        self.checkout(&self.coordination).await
     }
 
     /// Like [`Pool::get`], but may use the connection reserved for heartbeats.
     pub(super) async fn get_for_heartbeat(&self) -> Result<PoolConnection<'_>, StoreError> {
-        self.get_reserved(&self.heartbeat).await
-    }
-
-    async fn get_reserved<'a>(
-        &'a self,
-        reserved: &'a Semaphore,
-    ) -> Result<PoolConnection<'a>, StoreError> {
-        let either = async {
-            tokio::select! {
-                biased;
-                permit = reserved.acquire() => permit,
-                permit = self.general.acquire() => permit,
-            }
-        };
-        self.checkout(either).await
+        self.checkout(&self.heartbeat).await
     }
 
     async fn checkout<'a>(
         &'a self,
-        permit: impl Future<Output = Result<SemaphorePermit<'a>, AcquireError>>,
+        preferred: &'a Partition,
     ) -> Result<PoolConnection<'a>, StoreError> {
-        let permit = timeout(WAIT_FOR_CONNECTION, permit).await;
-        let permit = permit.map_err(|_| unavailable(EXHAUSTED))?;
+        let either = async {
+            tokio::select! {
+                biased;
+                permit = preferred.permits.acquire() => (preferred, permit),
+                permit = self.general.permits.acquire(), if self.is_reserved(preferred) => {
+                    (&self.general, permit)
+                }
+            }
+        };
+        let acquired = timeout(WAIT_FOR_CONNECTION, either).await;
+        let (partition, permit) = acquired.map_err(|_| unavailable(EXHAUSTED))?;
         let permit = permit.map_err(|_| unavailable("the store is closed"))?;
         self.detector.ensure(true)?;
-        let (connection, made) = match self.idle_one().await {
+        let (connection, made) = match self.take_idle(partition).await {
             Some(idle) => idle,
             None => {
                 // A new connection may lead to a different server.
@@ -135,18 +142,29 @@ impl Pool {
         Ok(PoolConnection {
             connection,
             made,
-            pool: self,
+            partition,
+            is_reserved: self.is_reserved(partition),
             _permit: permit,
         })
     }
 
-    async fn idle_one(&self) -> Option<(PgConnection, Instant)> {
-        let mut last = self.idle.lock().pop()?;
+    fn is_reserved(&self, partition: &Partition) -> bool {
+        !std::ptr::eq(partition, &self.general)
+    }
+
+    fn partitions(&self) -> [&Partition; 3] {
+        [&self.general, &self.coordination, &self.heartbeat]
+    }
+
+    /// A reserved partition without a connection takes over an unreserved one, never the reverse.
+    async fn take_idle(&self, partition: &Partition) -> Option<(PgConnection, Instant)> {
+        let own = partition.idle.lock().pop();
+        let mut last = own.or_else(|| self.general.idle.lock().pop())?;
         if last.since.elapsed() >= PING_AFTER {
             let answer = timeout(PING_TIMEOUT, last.connection.ping()).await;
             if !matches!(answer, Ok(Ok(()))) {
-                // Connections that have been idle for longer are probably dead too.
-                self.idle.lock().clear();
+                // The others are probably dead too. Reserved ones get their own ping.
+                self.general.idle.lock().clear();
                 return None;
             }
         }
@@ -192,23 +210,21 @@ impl Pool {
     /// Closes the idle connections if `error` shows that their server has become read-only.
     pub(super) fn evict_if_demoted(&self, error: &StoreError) {
         if matches!(error, StoreError::Unavailable(cause) if cause.starts_with(READ_ONLY)) {
-            self.idle.lock().clear();
+            for partition in self.partitions() {
+                partition.idle.lock().clear();
+            }
         }
     }
 
     /// Waits for all connections to be returned and closes them. Later checkouts fail.
     pub(super) async fn close(&self) {
-        for (permits, size) in [
-            (&self.general, self.general_size),
-            (&self.coordination, 1),
-            (&self.heartbeat, 1),
-        ] {
-            let _all = permits.acquire_many(size).await;
-            permits.close();
-        }
-        let idle = std::mem::take(&mut *self.idle.lock());
-        for one in idle {
-            let _ = timeout(PING_TIMEOUT, one.connection.close()).await;
+        for partition in self.partitions() {
+            let _all = partition.permits.acquire_many(partition.size).await;
+            partition.permits.close();
+            let idle = std::mem::take(&mut *partition.idle.lock());
+            for one in idle {
+                let _ = timeout(PING_TIMEOUT, one.connection.close()).await;
+            }
         }
     }
 }
@@ -218,7 +234,8 @@ impl Pool {
 pub(super) struct PoolConnection<'pool> {
     connection: PgConnection,
     made: Instant,
-    pool: &'pool Pool,
+    partition: &'pool Partition,
+    is_reserved: bool,
     _permit: SemaphorePermit<'pool>,
 }
 
@@ -226,9 +243,10 @@ impl PoolConnection<'_> {
     /// Returns the connection to the pool. It must have no pending query or open transaction.
     pub(super) fn done(self) {
         let now = Instant::now();
-        let mut idle = self.pool.idle.lock();
+        let mut idle = self.partition.idle.lock();
         idle.retain(|one| now - one.since < MAX_IDLE);
-        if now - self.made < MAX_LIFETIME {
+        // A full server would give a reserved connection's slot to another client.
+        if self.is_reserved || now - self.made < MAX_LIFETIME {
             idle.push(Idle {
                 connection: self.connection,
                 made: self.made,

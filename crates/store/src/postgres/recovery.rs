@@ -53,9 +53,7 @@ impl RecoveryStore for PostgresStore {
         self.within(async {
             let mut transaction = Transaction::begin(&self.pool, "").await?;
             check_counters(&mut transaction, self.detector()).await?;
-            let checkpoint = sqlx::query_scalar(sql::ADVANCE).fetch_one(&mut *transaction);
-            let checkpoint = checkpoint.await.map_err(failed)?;
-            transaction.commit().await?;
+            let checkpoint = transaction.commit_with(sql::ADVANCE).await?;
             self.detector().record_checkpoint(checkpoint);
             count(checkpoint)
         })

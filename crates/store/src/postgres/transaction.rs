@@ -43,20 +43,25 @@ impl Transaction<'_> {
         self.end("COMMIT").await
     }
 
-    /// Increments the shard's write count and commits. Both take one round trip, so a stalled
-    /// client cannot keep the counter's row locked.
-    pub(super) async fn commit_counted(mut self, shard: Shard) -> Result<(), StoreError> {
+    /// Increments the shard's write count and commits.
+    pub(super) async fn commit_counted(self, shard: Shard) -> Result<(), StoreError> {
         let sql = format!(
-            "UPDATE shard_writes SET writes = writes + 1 WHERE shard = {} RETURNING writes; COMMIT",
+            "UPDATE shard_writes SET writes = writes + 1 WHERE shard = {} RETURNING writes",
             shard.0
         );
-        let rows = self.connection.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql)));
-        for row in rows.await.map_err(failed)? {
-            let writes = row.try_get(0).map_err(failed)?;
-            self.detector.record_writes(shard, writes);
-        }
-        self.connection.done();
+        let detector = self.detector;
+        detector.record_writes(shard, self.commit_with(&sql).await?);
         Ok(())
+    }
+
+    /// Runs the trusted statement `increment`, commits, and returns the counter's new value. It all
+    /// takes one round trip, so a stalled client cannot keep the counter's row locked.
+    pub(super) async fn commit_with(mut self, increment: &str) -> Result<i64, StoreError> {
+        let sql = sqlx::raw_sql(AssertSqlSafe(format!("{increment}; COMMIT")));
+        let rows = self.connection.fetch_all(sql).await.map_err(failed)?;
+        self.connection.done();
+        let row = rows.first().ok_or(sqlx::Error::RowNotFound);
+        row.and_then(|row| row.try_get(0)).map_err(failed)
     }
 
     /// Rolls back.

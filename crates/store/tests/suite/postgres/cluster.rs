@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use store::postgres::{PostgresOptions, RESERVED_CONNECTIONS};
-use store::{Shard, Topic};
+use store::{PostgresStore, RecoveryStore, Shard, Topic};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::Proxy;
 use testkit::{eventually, eventually_eq};
@@ -60,6 +60,49 @@ async fn coordination_works_within_the_budget_while_stuck_commits_fill_the_pool(
     store.close().await;
     let closed = "SELECT count(*) = 0 FROM pg_stat_activity WHERE usename = 'tls_user'";
     eventually!(meddler.is_true(closed).await);
+}
+
+#[tokio::test]
+async fn coordination_keeps_its_connections_when_the_server_accepts_no_more() {
+    let Fresh { server, .. } = fresh().await;
+    server.run_sql(
+        "CREATE ROLE limited LOGIN CONNECTION LIMIT 3;
+         GRANT ALL ON ALL TABLES IN SCHEMA public TO limited",
+    );
+    let url = format!("{}&user=limited", server.url());
+    let store = opened(&PostgresOptions::new(&url, 12, AN_HOUR).unwrap()).await;
+    let leases = acquire(&*store, 1, &ALL).await;
+    heartbeat(&*store, 1, &leases).await;
+
+    let mut meddler = Meddler::at(&server).await;
+    meddler.run("BEGIN; LOCK TABLE host_facts").await;
+    for _ in 0..8 {
+        let store = Arc::clone(&store);
+        tokio::spawn(async move { store.host_fact("blocked").await });
+    }
+    let mut observer = Meddler::at(&server).await;
+    let full = "SELECT count(*) = 3 AND bool_or(wait_event_type = 'Lock') IS TRUE
+        FROM pg_stat_activity WHERE usename = 'limited'";
+    eventually!(observer.is_true(full).await);
+    assert_eq!(heartbeat(&*store, 1, &leases).await.len(), leases.len());
+    store.release_leases(&leases).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_process_frozen_while_advancing_the_checkpoint_blocks_no_other() {
+    let Fresh { server, .. } = fresh().await;
+    let store = PostgresStore::open(&options(&server)).await.unwrap();
+    let mut meddler = Meddler::at(&server).await;
+    meddler.run("BEGIN; SELECT FROM watermark FOR UPDATE").await;
+    // Polled until the server has its UPDATE, and never again.
+    let mut frozen = store.advance_checkpoint();
+    tokio::select! {
+        result = &mut frozen => panic!("the row was not locked: {result:?}"),
+        () = meddler.wait_until("SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)") => {}
+    }
+    meddler.run("ROLLBACK").await;
+    eventually_eq!(store.watermark().await.unwrap().checkpoint, 1);
+    assert_eq!(store.advance_checkpoint().await.unwrap(), 2);
 }
 
 #[tokio::test]
