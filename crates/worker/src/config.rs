@@ -27,6 +27,8 @@ pub struct WorkerConfig {
     pub memory_wait_timeout: Duration,
     /// The lease TTL. Leases are renewed every third of it.
     pub lease: Duration,
+    /// How long a request that was sent before a lease ended may take to reach the bucket.
+    pub max_request_delay: Duration,
     /// Concurrent commits across shards, at least 1. Each uses one store connection.
     pub max_concurrent_commits: usize,
     /// Store connections that peers' downloads may occupy, at least 1.
@@ -67,6 +69,7 @@ impl Default for WorkerConfig {
             file_cache_bytes: 32 << 20,
             memory_wait_timeout: Duration::from_secs(45),
             lease: Duration::from_secs(15),
+            max_request_delay: Duration::from_secs(300),
             max_concurrent_commits: 3,
             max_concurrent_bulk_reads: 3,
             parse_memory: 1 << 30,

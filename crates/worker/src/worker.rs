@@ -210,7 +210,8 @@ impl Worker {
     }
 
     /// Hands the shards over to the other workers and deregisters. The last worker flushes its shards
-    /// before it releases them. Keep the link up meanwhile, so that commits in flight are acknowledged.
+    /// before it releases them, unless a successor registers. Keep the link up meanwhile, so that
+    /// commits in flight are acknowledged.
     ///
     /// Returns whether every shard was either taken over or completely flushed.
     pub async fn stop(&self) -> bool {

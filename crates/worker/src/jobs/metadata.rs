@@ -7,6 +7,7 @@ use bucket::list_space;
 use jobs::{Error, Job, Next, Runner};
 use minca_record::content_id::ContentId;
 use store::{Lease, StoreError};
+use tokio::time::Instant;
 
 use super::flush::backup_job;
 use super::scan::{Found, SpaceJob};
@@ -14,9 +15,6 @@ use crate::shared::Shared;
 
 /// Changes trigger the job. The scan covers a write that succeeded but reported an error.
 const SCAN_INTERVAL: Duration = Duration::from_secs(300);
-
-/// How long a request that was sent before a lease ended may take to reach the bucket.
-const MAX_REQUEST_DELAY: Duration = Duration::from_secs(300);
 
 pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
     let (queue, job) = (
@@ -63,10 +61,14 @@ impl SpaceJob for Metadata {
 
 /// Held while writing or deleting a space's record. That is the one object that successive owners
 /// overwrite, so a request that outlives its lease can undo the next owner's write.
+///
+/// Both owners schedule a rewrite: the old one may exit, and the new one cannot know how long the old
+/// one stays frozen.
 pub(super) struct RepairGuard<'a> {
     shared: &'a Shared,
     lease: Lease,
     space: ContentId,
+    started: Instant,
 }
 
 impl<'a> RepairGuard<'a> {
@@ -75,17 +77,28 @@ impl<'a> RepairGuard<'a> {
             shared,
             lease: *lease,
             space,
+            started: Instant::now(),
         }
     }
 }
 
 impl Drop for RepairGuard<'_> {
     fn drop(&mut self) {
-        if !self.shared.leases.borrow().is_valid(&self.lease) {
-            for delay in [Duration::ZERO, MAX_REQUEST_DELAY] {
-                let queue = &self.shared.queues.metadata_repair;
+        let (leases, queue) = (
+            self.shared.leases.borrow(),
+            &self.shared.queues.metadata_repair,
+        );
+        let max_delay = self.shared.config.max_request_delay;
+        if !leases.is_valid(&self.lease) {
+            for delay in [Duration::ZERO, max_delay] {
                 queue.schedule((self.space, self.lease, delay), delay);
             }
+        } else if self.lease.term > 1
+            && let Some(since) = leases.valid_since(self.lease.shard)
+            && self.started < since + max_delay
+        {
+            let remaining = max_delay.saturating_sub(since.elapsed());
+            queue.schedule((self.space, self.lease, Duration::ZERO), remaining);
         }
     }
 }
@@ -97,7 +110,9 @@ pub(super) type Repair = (ContentId, Lease, Duration);
 async fn repair(shared: Arc<Shared>, (space, lease, _): Repair) -> Result<Next, Error> {
     // The store marks the record as outdated even if the lease is fenced.
     match shared.store.mark_listed(&lease, &space, 0).await {
-        Ok(()) | Err(StoreError::Fenced | StoreError::NotHeld) => Ok(Next::Done),
-        Err(error) => Err(error.into()),
+        Ok(()) => shared.queues.metadata.spaces().trigger(space),
+        Err(StoreError::Fenced | StoreError::NotHeld) => {}
+        Err(error) => return Err(error.into()),
     }
+    Ok(Next::Done)
 }

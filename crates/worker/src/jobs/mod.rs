@@ -132,13 +132,14 @@ impl Jobs {
         }
     }
 
-    /// Stops all jobs after one last flush. Returns whether that flush was complete.
-    pub(crate) async fn stop(&self, shared: &Shared) -> bool {
+    /// Stops the jobs that the final flush does not need. Idempotent.
+    pub(crate) async fn stop_maintenance(&self, shared: &Shared) {
         let _ = timeout(SHUTDOWN_GRACE, shared.pause.shut_down()).await;
         self.maintenance.stop().await;
-        let is_flushed = flush_all(shared).await;
+    }
+
+    pub(crate) async fn stop_backups(&self) {
         self.backup.stop().await;
-        is_flushed
     }
 }
 

@@ -107,6 +107,17 @@ impl Balancer {
         timeout(LEAVE_TIMEOUT, rounds).await.unwrap_or(false)
     }
 
+    /// Waits until a worker that is not draining is registered. Cancel-safe.
+    pub(super) async fn wait_for_successor(&mut self) {
+        loop {
+            self.listener.changed().await;
+            let snapshot = self.shared.store.cluster_snapshot().await;
+            if snapshot.is_ok_and(|it| it.workers.iter().any(|worker| !worker.is_draining)) {
+                return;
+            }
+        }
+    }
+
     /// `None` after a failure, which the store's wrapper logs.
     async fn timed_round(&mut self) -> Option<Round> {
         let (monitor, limit) = (Arc::clone(&self.monitor), self.shared.config.lease / 3);

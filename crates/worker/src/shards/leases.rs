@@ -53,6 +53,11 @@ impl Leases {
         entry.is_valid().then_some(entry.lease)
     }
 
+    /// When the shard's lease was acquired or last resumed.
+    pub(crate) fn valid_since(&self, shard: Shard) -> Option<Instant> {
+        Some(self.entries.get(&shard)?.valid_since)
+    }
+
     /// Whether this term's lease is valid.
     pub(crate) fn is_valid(&self, lease: &Lease) -> bool {
         self.lease_of(lease.shard) == Some(*lease)

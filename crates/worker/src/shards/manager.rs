@@ -12,7 +12,7 @@ use super::heartbeat::Heartbeat;
 use super::leases::Leases;
 use super::table::LeaseTable;
 use crate::database::StoreMonitor;
-use crate::jobs::Jobs;
+use crate::jobs::{Jobs, flush_all};
 use crate::shared::Shared;
 
 /// Bounds each step of a shutdown that waits for the database.
@@ -72,14 +72,9 @@ impl LeaseManager {
                     never = balancer.run() => match never {},
                     request = stop_requests.recv() => request?,
                 };
-                let is_settled = balancer.leave().await;
-                if !is_settled {
-                    tracing::warn!(
-                        "the handover did not finish; check the database and the other workers"
-                    );
-                }
-                close_spaces(&shared, &table).await;
-                Some((reply, jobs.stop(&shared).await && is_settled))
+                let is_clean = hand_over_or_flush(&shared, &table, &mut balancer, &jobs).await;
+                jobs.stop_backups().await;
+                Some((reply, is_clean))
             };
             let stopped = tokio::select! {
                 never = heartbeat.run() => match never {},
@@ -112,6 +107,32 @@ impl LeaseManager {
 
     pub(crate) fn has_ended(&self) -> bool {
         self.stop.is_closed()
+    }
+}
+
+/// Returns whether every shard was either taken over or completely flushed.
+async fn hand_over_or_flush(
+    shared: &Shared,
+    table: &LeaseTable,
+    balancer: &mut Balancer,
+    jobs: &Jobs,
+) -> bool {
+    loop {
+        let is_settled = balancer.leave().await;
+        if !is_settled {
+            tracing::warn!("the handover did not finish; check the database and the other workers");
+        }
+        close_spaces(shared, table).await;
+        jobs.stop_maintenance(shared).await;
+        tokio::select! {
+            biased;
+            is_flushed = flush_all(shared) => return is_flushed && is_settled,
+            () = balancer.wait_for_successor(), if is_settled => {}
+        }
+        // The next round releases the leases. If the successor stops too, they come back.
+        for lease in table.all() {
+            table.remove(&lease, "released");
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Workers that share the shards of one Postgres database.
 
+mod interrupted;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -38,6 +40,7 @@ fn config(lease: Duration) -> WorkerConfig {
     WorkerConfig {
         verify_threads: 1,
         lease,
+        max_request_delay: Duration::from_secs(2),
         ..WorkerConfig::default()
     }
 }

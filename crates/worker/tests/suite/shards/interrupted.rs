@@ -1,0 +1,102 @@
+//! Handovers that interrupt work in the bucket.
+
+use std::sync::atomic::Ordering;
+
+use bucket::{Bucket, BucketError};
+use store::{NewSpace, Shard};
+use testkit::bad_vendor::PutFault;
+use testkit::{eventually, eventually_eq};
+
+use super::{AN_HOUR, Cluster, Device, MOVING, counts};
+
+#[tokio::test]
+async fn a_successor_interrupts_the_final_flush() {
+    let cluster = Cluster::new(AN_HOUR).await;
+    let (mut first, faults) = cluster.start_faulty(1).await;
+    let mut device = Device::join(&mut first, MOVING).await;
+    first.control.flush().await.unwrap();
+    device.write(&mut first).await;
+    faults.break_puts(&device.space.id().to_string(), PutFault::Hang);
+    let successor = async {
+        eventually!(faults.broken_puts() > 0);
+        cluster.start(2).await
+    };
+    let (is_clean, second) = tokio::join!(first.worker.stop(), successor);
+    assert!(is_clean, "the flush ran into its timeout");
+    eventually_eq!(counts([&second]), [8]);
+    eventually!(cluster.is_flushed(&device).await);
+}
+
+#[tokio::test]
+async fn the_new_owner_repairs_a_record_after_a_late_delete_by_a_worker_that_has_exited() {
+    let cluster = Cluster::new(AN_HOUR).await;
+    let bucket = Bucket::new(cluster.objects.clone(), "").unwrap();
+    let mut first = cluster.start(1).await;
+    let space = Device::join(&mut first, MOVING).await.space;
+    assert!(first.control.stop_carrying(space.id()).await.unwrap());
+    assert!(first.worker.stop().await);
+    first.carry(&space).await;
+
+    let _second = cluster.start(2).await;
+    eventually!(cluster.store.unlisted(&space.id()).await.unwrap().is_none());
+    bucket.delete_carried(&space.id()).await.unwrap();
+    eventually!(bucket.get_carried(&space.id()).await.is_ok());
+}
+
+#[tokio::test]
+async fn the_new_owner_finishes_a_restore() {
+    let lost = Cluster::new(AN_HOUR).await;
+    let mut host = lost.start(9).await;
+    let mut device = Device::join(&mut host, MOVING).await;
+    for _ in 0..3 {
+        device.write(&mut host).await;
+        host.control.flush().await.unwrap();
+    }
+    assert!(device.dial(&mut host).await);
+    let sums = host.front.next_hello(device.connection).await.sums;
+    assert!(host.worker.stop().await);
+
+    let mut cluster = Cluster::new(AN_HOUR).await;
+    cluster.objects = lost.objects.clone();
+    let first = cluster.start(1).await;
+    // The restore's first write takes effect and never returns.
+    let faults = &first.store.around;
+    faults.last_takes_effect.store(true, Ordering::SeqCst);
+    faults.steps_left.store(0, Ordering::SeqCst);
+    let space = NewSpace::from(&device.space);
+    first.control.import(&space, 1).await.unwrap();
+    faults.killed.notified().await;
+    let pending = || cluster.store.spaces_to_restore(Shard(MOVING), 1);
+    assert_eq!(pending().await.unwrap(), [space.space]);
+
+    let mut second = cluster.start(2).await;
+    eventually!(pending().await.unwrap().is_empty());
+    eventually!(device.dial(&mut second).await);
+    assert_eq!(second.front.next_hello(device.connection).await.sums, sums);
+}
+
+#[tokio::test]
+async fn the_new_owner_finishes_a_deletion() {
+    let cluster = Cluster::new(AN_HOUR).await;
+    let bucket = Bucket::new(cluster.objects.clone(), "").unwrap();
+    let pending = || cluster.store.spaces_to_delete(Shard(MOVING), 1);
+    let (mut owner, mut faults) = cluster.start_faulty(1).await;
+    for requests in [3_u8, 6, 9] {
+        let mut device = Device::join(&mut owner, MOVING).await;
+        let space = device.space.id();
+        device.write(&mut owner).await;
+        owner.control.flush().await.unwrap();
+        faults.fall_silent_after(requests.into(), true);
+        assert!(owner.control.delete(space).await.unwrap());
+        faults.is_silent().await;
+        assert_eq!(pending().await.unwrap(), [space]);
+
+        let successor = cluster.start_faulty(requests).await;
+        assert!(owner.worker.stop().await);
+        (owner, faults) = successor;
+        eventually!(pending().await.unwrap().is_empty());
+        assert!(bucket.list_segments(&space).await.unwrap().is_empty());
+        let record = bucket.get_carried(&space).await;
+        assert!(matches!(record, Err(BucketError::NotFound)));
+    }
+}
