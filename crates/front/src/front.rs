@@ -14,6 +14,7 @@ use http::StatusCode;
 use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -77,6 +78,12 @@ impl Front {
 }
 
 impl FrontHandle {
+    /// Answers `/health` and HTTP writes with `503` from now on. Sockets are still served, so that a
+    /// worker in this process can deliver its last acknowledgements.
+    pub fn announce_shutdown(&self) {
+        self.shared.is_stopping.store(true, Relaxed);
+    }
+
     /// Shuts down gracefully (04 §7.4). `/health` and upgrades on new connections get `503`, and
     /// sockets close with `1001` after their queued output.
     ///

@@ -11,6 +11,7 @@ use crate::limits::suspended::SuspendedAddresses;
 use crate::metrics::FrontMetrics;
 use crate::routing::{Directory, Router};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tokio::sync::{Semaphore, watch};
 
 /// A front-end's lifecycle phase.
@@ -40,6 +41,8 @@ pub(crate) struct Shared {
     pub(crate) http_connections: Arc<Semaphore>,
     pub(crate) http_per_address: Arc<AddressLimiter>,
     pub(crate) phase: watch::Sender<Phase>,
+    /// Set by [`FrontHandle::announce_shutdown`](crate::FrontHandle::announce_shutdown).
+    pub(crate) is_stopping: AtomicBool,
     pub(crate) address_hasher: AddressHasher,
 }
 
@@ -70,6 +73,7 @@ impl Shared {
             http_connections: Arc::new(Semaphore::new(limits.http_connections)),
             http_per_address: Arc::default(),
             phase: watch::Sender::new(Phase::Serving),
+            is_stopping: AtomicBool::new(false),
             metrics,
         }
     }

@@ -109,7 +109,7 @@ where
     });
     let admission = hold(peer, deadline, admission).await?;
     if admission.is_ok() {
-        peer.permit.clear_pending();
+        peer.permit.mark_admitted();
         peer.socket.decoder.admitted(shared.limits.message);
         peer.socket.queue_text(proof.welcome);
         peer.permit.mailbox.open();
@@ -148,7 +148,9 @@ where
         return Ok(value);
     }
     // Held handshakes accumulate during a failover, and must not displace those of healthy shards.
-    peer.permit.clear_pending();
+    if !peer.permit.try_hold() {
+        return Err(Disconnect::close(Close::TryAgainLater));
+    }
     let _gauge = GaugeGuard::new(peer.shared.metrics.held_handshakes.clone());
     // Reading detects a device that gave up. Admitting it later would replace its newer socket.
     let value = drive(peer, reply, true, deadline).await?;

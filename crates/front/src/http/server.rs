@@ -24,6 +24,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
@@ -86,7 +87,7 @@ pub(crate) fn routes(shared: &Arc<Shared>, extra: Option<Router>) -> Router {
 
 async fn health(State(shared): State<Arc<Shared>>) -> Response<Body> {
     let (status, body) = match shared.phase() {
-        Phase::Serving => (StatusCode::OK, r#"{"ok":true}"#),
+        Phase::Serving if !shared.is_stopping.load(Relaxed) => (StatusCode::OK, r#"{"ok":true}"#),
         _ => (StatusCode::SERVICE_UNAVAILABLE, r#"{"ok":false}"#),
     };
     let mut response = Response::new(Body::from(body));
@@ -211,6 +212,10 @@ impl Connection {
         if shared.suspended.has(address) {
             return self.too_many_requests("suspended");
         }
+        if !request.method().is_safe() && shared.is_stopping.load(Relaxed) {
+            let body = r#"{"error":"the host is stopping: try again later"}"#;
+            return self.json_rejection(Rejection::Full, body);
+        }
         // Direct clients were counted when their connection was accepted.
         let is_proxied = address != AddressKey::of(self.from.ip());
         let max = shared.limits.http_connections_per_address;
@@ -223,14 +228,19 @@ impl Connection {
         response
     }
 
-    /// A `429` with the error body that apps show to the user (08 §6.3).
     fn too_many_requests(&self, limit: &'static str) -> Response<Body> {
         self.shared.metrics.record_limit(limit);
-        let mut response = self.rejection(Rejection::Address);
+        let body = r#"{"error":"too many requests: try again later"}"#;
+        self.json_rejection(Rejection::Address, body)
+    }
+
+    /// A rejection with an error body that apps show to the user (08 §6.3).
+    fn json_rejection(&self, rejection: Rejection, body: &'static str) -> Response<Body> {
+        let mut response = self.rejection(rejection);
         let headers = response.headers_mut();
         headers.remove(CONTENT_LENGTH);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        response.map(|_| Body::from(r#"{"error":"too many requests: try again later"}"#))
+        response.map(|_| Body::from(body))
     }
 
     /// Handles a WebSocket upgrade request.

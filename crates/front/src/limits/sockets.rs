@@ -36,6 +36,8 @@ struct Inner {
     connections: HashMap<ConnectionId, (AddressKey, Arc<Mailbox>)>,
     /// Pending handshakes that have not been evicted, oldest first.
     unadmitted: BTreeMap<ConnectionId, Arc<Mailbox>>,
+    /// Handshakes that were held and are not yet admitted.
+    held: usize,
     addresses: HashMap<AddressKey, AddressUsage>,
     /// Idle addresses are pruned when the map reaches this size.
     sweep_at: usize,
@@ -58,6 +60,7 @@ pub(crate) struct SocketPermit {
     pub(crate) address: AddressKey,
     pub(crate) mailbox: Arc<Mailbox>,
     is_pending: bool,
+    is_held: bool,
 }
 
 /// Smaller address maps are never pruned.
@@ -143,6 +146,7 @@ impl SocketRegistry {
             address,
             mailbox,
             is_pending: !is_redial,
+            is_held: false,
         })
     }
 
@@ -201,8 +205,31 @@ impl SocketPermit {
         }
     }
 
-    /// Stops counting the socket as a pending handshake, because it is admitted or held.
-    pub(crate) fn clear_pending(&mut self) {
+    /// Counts the handshake as held instead of pending. Fails if held handshakes outnumber the free
+    /// sockets, which leaves half of the spare capacity to healthy shards.
+    pub(crate) fn try_hold(&mut self) -> bool {
+        if !self.is_held {
+            let mut inner = self.sockets.inner.lock();
+            if inner.held + inner.connections.len() > self.sockets.limits.sockets {
+                self.sockets.metrics.record_limit("held_handshakes");
+                return false;
+            }
+            inner.held += 1;
+            self.is_held = true;
+        }
+        self.clear_pending();
+        true
+    }
+
+    /// Stops counting the socket as a handshake.
+    pub(crate) fn mark_admitted(&mut self) {
+        self.clear_pending();
+        if std::mem::take(&mut self.is_held) {
+            self.sockets.inner.lock().held -= 1;
+        }
+    }
+
+    fn clear_pending(&mut self) {
         if !std::mem::take(&mut self.is_pending) {
             return;
         }
@@ -217,6 +244,7 @@ impl SocketPermit {
 impl Drop for SocketPermit {
     fn drop(&mut self) {
         let mut inner = self.sockets.inner.lock();
+        inner.held -= usize::from(self.is_held);
         inner.connections.remove(&self.connection);
         inner.unadmitted.remove(&self.connection);
         if let Some(per_address) = inner.addresses.get_mut(&self.address) {

@@ -94,3 +94,17 @@ async fn dropping_the_handle_closes_all_sockets() {
     drop(host.handle);
     assert_eq!(client.read_frame().await, None);
 }
+
+#[tokio::test]
+async fn an_announced_shutdown_fails_health_and_writes_but_serves_sockets() {
+    let mut host = Host::start(|_| {}).await;
+    let (mut client, connection) = host.admitted(2).await;
+    host.handle.announce_shutdown();
+    for (line, status) in [("GET /health", "503"), ("PUT /x", "503"), ("GET /x", "426")] {
+        let request = format!("{line} HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\r\n");
+        let response = plain(host.address, request.as_bytes()).await;
+        assert_eq!(response.split(' ').nth(1), Some(status), "{line}");
+    }
+    host.worker.send(connection, "ack").await;
+    assert_eq!(client.read_binary().await, b"ack");
+}

@@ -204,6 +204,23 @@ async fn held_handshakes_do_not_count_as_pending_and_notice_a_disconnect() {
 }
 
 #[tokio::test]
+async fn held_handshakes_leave_sockets_for_healthy_shards() {
+    let (cluster, _a, _b) = two_workers(|config| config.limits.sockets = 2).await;
+    let space = public_space();
+    cluster.assign(space, None);
+    let mut held = cluster.dial(space).await;
+    eventually_eq!(cluster.metrics.held_handshakes.get(), 1);
+    assert_eq!(cluster.dial(space).await.closed().await, Some(1013));
+    cluster.assign(space, Some("a"));
+    held.log_in(&space, 2, None).await;
+
+    // Admission frees the place.
+    cluster.assign(space, None);
+    let _next = cluster.dial(space).await;
+    eventually_eq!(cluster.metrics.held_handshakes.get(), 1);
+}
+
+#[tokio::test]
 async fn redials_after_a_handover_skip_the_handshake_limits_and_share_one_session() {
     let (cluster, _a, _b) = two_workers(|config| {
         config.timeouts.grace = Duration::ZERO;
