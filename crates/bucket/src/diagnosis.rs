@@ -73,15 +73,26 @@ const RESPONSES: &[(&[&str], &str)] = &[
     ),
 ];
 
+/// Instance metadata services, which are asked only if no credentials are configured.
+const METADATA_PATHS: [&str; 3] = [
+    "/latest/api/token",
+    "/computeMetadata/",
+    "/metadata/identity/",
+];
+
+/// Whether the failure looks like an outage rather than a misconfiguration.
+pub(crate) fn is_transient(error: &object_store::Error) -> bool {
+    let text = error.to_string();
+    let has_status = |status| text.contains(&format!("status code: {status}"));
+    [408, 429, 500, 502, 503, 504].into_iter().any(has_status)
+        || (outbound::is_transient(error) && !METADATA_PATHS.iter().any(|path| text.contains(path)))
+}
+
 /// The cause and remedy, if the failure is recognized.
 pub(crate) fn diagnose(error: &object_store::Error) -> Option<String> {
     let text = error.to_string();
     let contains_any = |markers: &[&str]| markers.iter().any(|marker| text.contains(marker));
-    if contains_any(&[
-        "/latest/api/token",
-        "/computeMetadata/",
-        "/metadata/identity/",
-    ]) {
+    if contains_any(&METADATA_PATHS) {
         let diagnosis = "no credentials are configured and the instance metadata service gave none: \
             set `bucket.key-id` and `bucket.secret-file`, or attach a role";
         return Some(diagnosis.to_owned());

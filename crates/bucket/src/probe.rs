@@ -48,6 +48,8 @@ pub struct ProbeError {
     pub step: ProbeStep,
     /// The cause, with a remedy if one is known.
     pub reason: String,
+    /// Whether the cause looks like an outage rather than a misconfiguration.
+    pub is_transient: bool,
 }
 
 const CONTENT: &[u8] = b"Holdfast tries this bucket out.";
@@ -141,12 +143,17 @@ impl Bucket {
 }
 
 fn refused(step: ProbeStep, error: object_store::Error) -> ProbeError {
-    failed(step, describe(&error, &Path::default()))
+    ProbeError {
+        step,
+        reason: describe(&error, &Path::default()),
+        is_transient: crate::diagnosis::is_transient(&error),
+    }
 }
 
 fn failed(step: ProbeStep, reason: impl ToString) -> ProbeError {
     ProbeError {
         step,
         reason: reason.to_string(),
+        is_transient: false,
     }
 }

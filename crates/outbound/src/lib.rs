@@ -98,6 +98,13 @@ pub fn describe(error: &(dyn Error + 'static)) -> String {
     }
 }
 
+/// Whether a request failed in DNS or TCP or timed out, so that a retry may succeed.
+pub fn is_transient(error: &(dyn Error + 'static)) -> bool {
+    let request = causes(error).find_map(|cause| cause.downcast_ref::<reqwest::Error>());
+    request.is_some_and(|error| !error.is_builder())
+        && !causes(error).any(|cause| cause.is::<rustls::Error>())
+}
+
 /// The cause and remedy of a DNS, TCP or TLS failure. `None` for other errors.
 pub fn diagnose(error: &(dyn Error + 'static)) -> Option<String> {
     causes(error).find_map(|cause| {
