@@ -4,7 +4,7 @@
 //! schedules spaces for restore; the worker reads their segments. Every step can be repeated.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use bucket::{Bucket, BucketError, Carried, schedule_restore, unrecorded_segments};
@@ -25,6 +25,9 @@ const PAGE: usize = 500;
 
 /// How often a process checks whether another one has finished the recovery.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Time to acquire all shards, in addition to the wait for old leases to expire.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The result of a restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -115,7 +118,7 @@ pub(crate) async fn recover(
         tracing::info!("merging the bucket's spaces and subscriptions into the database");
         let merge = Merge::lock(config, database, bucket, first).await?;
         let steps = async {
-            for lease in merge.leases.values() {
+            for lease in &merge.leases {
                 recovery.invalidate_shard(lease).await?;
             }
             let restored = merge.run(Scope::Recovery).await?;
@@ -144,6 +147,20 @@ fn lease_ttl(config: &Config) -> Duration {
     Duration::from_secs(config.lease_seconds.into())
 }
 
+/// Renews the first shard's lease, and acquires or renews the others in one batch. Returns the
+/// leases now held, in shard order.
+async fn acquire_all(
+    store: &dyn Store,
+    first: Lease,
+    ttl: Duration,
+) -> Result<Vec<Lease>, StoreError> {
+    store.renew_lease(&first, ttl).await?;
+    let others = Vec::from_iter((1..store.shards()).map(Shard));
+    let mut leases = vec![first];
+    leases.extend(store.acquire_leases(first.holder, &others, ttl).await?);
+    Ok(leases)
+}
+
 /// Which of the database's existing spaces are restored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
@@ -160,7 +177,8 @@ struct Merge<'a> {
     database: &'a Database,
     store: &'a dyn Store,
     bucket: &'a Bucket,
-    leases: BTreeMap<Shard, Lease>,
+    /// Indexed by shard.
+    leases: Vec<Lease>,
 }
 
 impl<'a> Merge<'a> {
@@ -171,11 +189,18 @@ impl<'a> Merge<'a> {
         first: Lease,
     ) -> Result<Merge<'a>> {
         let store = &**database.store();
-        let mut leases = BTreeMap::from([(first.shard, first)]);
-        for shard in 1..store.shards() {
-            let lease = take_lease(config, database, Shard(shard), first.holder).await?;
-            leases.insert(lease.shard, lease);
-        }
+        let deadline = Instant::now() + lease_ttl(config) + LOCK_TIMEOUT;
+        let leases = loop {
+            let leases = acquire_all(store, first, lease_ttl(config)).await?;
+            if leases.len() == store.shards() as usize {
+                break leases;
+            }
+            if Instant::now() > deadline {
+                store.release_leases(&leases).await?;
+                bail!("another process keeps renewing a shard's lease: stop it and retry");
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        };
         Ok(Merge {
             config,
             database,
@@ -191,12 +216,8 @@ impl<'a> Merge<'a> {
             result = work => result,
             error = self.renew_leases() => Err(error.into()),
         };
-        for lease in self.leases.values() {
-            // The remaining ones expire.
-            if self.store.release_lease(lease).await.is_err() {
-                break;
-            }
-        }
+        // If this fails, the leases expire.
+        let _ = self.store.release_leases(&self.leases).await;
         result
     }
 
@@ -204,16 +225,16 @@ impl<'a> Merge<'a> {
         let ttl = lease_ttl(self.config);
         loop {
             tokio::time::sleep(ttl / 3).await;
-            for lease in self.leases.values() {
-                if let Err(error) = self.store.renew_lease(lease, ttl).await {
-                    return error;
-                }
+            match acquire_all(self.store, self.leases[0], ttl).await {
+                Ok(leases) if leases == self.leases => {}
+                Ok(_) => return StoreError::Fenced,
+                Err(error) => return error,
             }
         }
     }
 
     fn lease(&self, space: &ContentId) -> &Lease {
-        &self.leases[&self.store.shard_of(space)]
+        &self.leases[self.store.shard_of(space).0 as usize]
     }
 
     async fn run(&self, scope: Scope) -> Result<Restored> {
@@ -235,8 +256,9 @@ impl<'a> Merge<'a> {
         }
         restored.listed = listed.len() as u64;
         for (shard, spaces) in by_shard {
+            let lease = &self.leases[shard.0 as usize];
             for page in spaces.chunks(PAGE) {
-                restored.lost += self.merge_spaces(&self.leases[&shard], page, scope).await?;
+                restored.lost += self.merge_spaces(lease, page, scope).await?;
             }
         }
         if scope == Scope::Recovery {
@@ -249,7 +271,8 @@ impl<'a> Merge<'a> {
         let merged = match api::hosting::restore(hosting, self.bucket, &secret, now).await {
             // Unwrapped, because start-up recognises an outage by the error type.
             Err(api::hosting::RestoreError::Store(error)) => return Err(error.into()),
-            result => result?,
+            Err(api::hosting::RestoreError::Bucket(error)) => return Err(error.into()),
+            Ok(merged) => merged,
         };
         restored.subscriptions = merged.listed;
         restored.lost_subscriptions = merged.lost;
@@ -287,8 +310,8 @@ impl<'a> Merge<'a> {
     /// Stops hosting the operator's spaces whose documents were written and later removed. Their data
     /// is kept. Passes decide about all other spaces.
     async fn release_removed_spaces(&self, mut current: HashSet<ContentId>) -> Result<u64> {
-        for shard in self.leases.keys() {
-            let unwritten = self.store.spaces_to_list(*shard, usize::MAX).await?;
+        for lease in &self.leases {
+            let unwritten = self.store.spaces_to_list(lease.shard, usize::MAX).await?;
             current.extend(unwritten.iter().map(|it| it.row.space));
         }
         let (mut after, mut count) = (None, 0);
