@@ -29,7 +29,7 @@ pub use channel::{
 pub use coop::consume_budget_for;
 pub use credit::Window;
 pub use message::{ConnectionId, ReadPolicy, ToFront, ToWorker};
-pub use multiplexer::Multiplexer;
+pub use multiplexer::{Limits, Multiplexer};
 pub use transport::grpc;
 pub use transport::grpc::credentials::{Credentials, CredentialsError};
 pub use transport::local::pair;

@@ -11,12 +11,39 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, Permit};
 
 use crate::channel::stream_channel;
-use crate::queue::{Frame, Message, Reassembler, SendQueue};
+use crate::queue::{Frame, Message, QUANTUM, Reassembler, SendQueue};
 use crate::{ConnectionId, End, LINK_QUEUE, LinkSender, ToFront, ToWorker, WorkerEnd};
 
-const DEFAULT_MESSAGE_MEMORY: usize = 1 << 30;
-/// The close code for an evicted connection (04 §4).
+/// The close code for an evicted or refused connection (04 §4).
 const TRY_AGAIN_LATER: u16 = 1013;
+
+/// A worker's limits for all front-ends together.
+///
+/// Over a connection limit, admissions are refused with 1013. Over a byte limit, the client address
+/// with the most bytes has its largest connection closed with 1013.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// Open connections.
+    pub connections: usize,
+    /// Open connections of one client address.
+    pub connections_per_address: usize,
+    /// Bytes of unprocessed messages. Applies only while a remote front-end is connected: the local
+    /// one has the same budget, and enforces it by backpressure.
+    pub inbound_bytes: usize,
+    /// Bytes queued for front-ends. Evictions come from the longest queue.
+    pub outbound_bytes: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            connections: 20_000,
+            connections_per_address: 20_000,
+            inbound_bytes: 1 << 30,
+            outbound_bytes: 2 << 30,
+        }
+    }
+}
 
 /// Connects front-ends to one worker, giving every admission and lookup a unique id.
 ///
@@ -37,8 +64,8 @@ struct State {
     last_id: u64,
     /// The sum over `connections`.
     inbound_bytes: usize,
-    /// Applies to `inbound_bytes` and to each session's queue.
-    max_bytes: usize,
+    connections_by_address: HashMap<u64, usize>,
+    limits: Limits,
     has_worker: bool,
     runtime: Handle,
 }
@@ -50,6 +77,7 @@ struct SessionState {
     waker: Option<Waker>,
     /// The session ends once its queue is empty.
     is_draining: bool,
+    is_remote: bool,
     to_worker: mpsc::Sender<ToWorker>,
 }
 
@@ -62,6 +90,7 @@ struct Origin {
 
 struct Connection {
     origin: Origin,
+    address: u64,
     reassembler: Reassembler,
     /// Bytes received and not yet credited.
     inbound_bytes: usize,
@@ -69,27 +98,24 @@ struct Connection {
 }
 
 impl Multiplexer {
-    /// [`with_message_memory`](Self::with_message_memory) for the default budget of 1 GiB.
+    /// [`with_limits`](Self::with_limits) for the default limits.
     pub fn new() -> (Multiplexer, WorkerEnd) {
-        Self::with_message_memory(DEFAULT_MESSAGE_MEMORY)
+        Self::with_limits(Limits::default())
     }
 
-    /// Creates a multiplexer for front-ends that each have a message memory budget of `bytes`.
-    ///
-    /// Unprocessed messages from all front-ends together, and the queue to each front-end, are
-    /// limited to twice that, so that a single front-end's backpressure applies first. Over a
-    /// limit, the connection that holds the most is closed with 1013.
+    /// Creates a multiplexer and the worker's end of it.
     ///
     /// # Panics
     /// Outside a tokio runtime.
-    pub fn with_message_memory(bytes: usize) -> (Multiplexer, WorkerEnd) {
+    pub fn with_limits(limits: Limits) -> (Multiplexer, WorkerEnd) {
         let state = Arc::new(Mutex::new(State {
             sessions: HashMap::new(),
             connections: HashMap::new(),
             lookups: HashMap::new(),
             last_id: 0,
             inbound_bytes: 0,
-            max_bytes: bytes.saturating_mul(2),
+            connections_by_address: HashMap::new(),
+            limits,
             has_worker: true,
             runtime: Handle::current(),
         }));
@@ -107,8 +133,9 @@ impl Multiplexer {
     /// Opens a session and returns it with its outgoing frames. Dropping either ends the session.
     pub(crate) fn open(
         &self,
-        max_payload: usize,
+        is_remote: bool,
     ) -> (Session, impl Stream<Item = Frame<ToFront>> + use<>) {
+        let max_payload = if is_remote { QUANTUM } else { usize::MAX };
         let mut state = self.state.lock();
         state.last_id += 1;
         let id = state.last_id;
@@ -117,6 +144,7 @@ impl Multiplexer {
             queue: SendQueue::new(),
             waker: None,
             is_draining: !state.has_worker,
+            is_remote,
             to_worker: self.to_worker.clone(),
         };
         state.sessions.insert(id, session);
@@ -167,14 +195,7 @@ impl Session {
         if let Some(message) = state.receive(self.id, frame) {
             permit.send(message);
         }
-        while state.inbound_bytes > state.max_bytes
-            && let Some((&id, _)) = state
-                .connections
-                .iter()
-                .max_by_key(|(_, it)| it.inbound_bytes)
-        {
-            state.evict(id, "the worker has too many unprocessed messages");
-        }
+        state.shed_inbound();
     }
 
     /// Ends the session once its queue is empty.
@@ -242,11 +263,28 @@ impl State {
                 self.last_id
             }
             ToWorker::Admit { .. } if session.ids.contains_key(&origin.id) => return None,
-            ToWorker::Admit { .. } => {
+            ToWorker::Admit {
+                connection,
+                address,
+                ..
+            } => {
+                let count = self
+                    .connections_by_address
+                    .get(&address)
+                    .map_or(0, |it| *it);
+                if self.connections.len() >= self.limits.connections
+                    || count >= self.limits.connections_per_address
+                {
+                    let code = TRY_AGAIN_LATER;
+                    self.enqueue(origin, ToFront::Refused { connection, code });
+                    return None;
+                }
+                self.connections_by_address.insert(address, count + 1);
                 self.last_id += 1;
                 session.ids.insert(origin.id, self.last_id);
                 let connection = Connection {
                     origin,
+                    address,
                     reassembler: Reassembler::default(),
                     inbound_bytes: 0,
                     is_closing: false,
@@ -293,24 +331,62 @@ impl State {
             connection.origin
         };
         *message.id_mut() = origin.id;
-        let mut session = self.sessions.get_mut(&origin.session)?;
+        self.enqueue(origin, message)
+    }
+
+    fn enqueue(&mut self, origin: Origin, message: ToFront) -> Option<()> {
+        let session = self.sessions.get_mut(&origin.session)?;
         session.queue.push(origin.id, message);
         session.wake();
-        while session.queue.bytes() > self.max_bytes {
-            if let Some(&id) = session.queue.largest().and_then(|id| session.ids.get(&id)) {
+        self.shed_outbound();
+        Some(())
+    }
+
+    fn shed_inbound(&mut self) {
+        while self.inbound_bytes > self.limits.inbound_bytes
+            && self.sessions.values().any(|it| it.is_remote)
+            && let Some(id) = self.victim(|it| it.inbound_bytes)
+        {
+            self.evict(id, "the worker has too many unprocessed messages");
+        }
+    }
+
+    fn shed_outbound(&mut self) {
+        let queued = |session: &SessionState| session.queue.bytes();
+        while self.sessions.values().map(queued).sum::<usize>() > self.limits.outbound_bytes
+            && let Some((&longest, session)) = self.sessions.iter().max_by_key(|(_, it)| queued(it))
+        {
+            let victim = self.victim(|it| match it.origin.session == longest {
+                true => session.queue.data_bytes(it.origin.id),
+                false => 0,
+            });
+            if let Some(id) = victim {
                 self.evict(id, "the queue to a front-end is full");
             } else {
                 tracing::warn!("disconnecting a front-end that has stopped reading");
-                self.end_session(origin.session);
+                self.end_session(longest);
             }
-            session = self.sessions.get_mut(&origin.session)?;
         }
-        Some(())
+    }
+
+    /// The largest connection of the address with the most bytes. `None` if all are empty.
+    fn victim(&self, bytes: impl Fn(&Connection) -> usize) -> Option<u64> {
+        let candidates = self.connections.iter().filter(|(_, it)| bytes(it) > 0);
+        let mut totals = HashMap::<u64, usize>::new();
+        for (_, connection) in candidates.clone() {
+            *totals.entry(connection.address).or_default() += bytes(connection);
+        }
+        let largest = candidates.max_by_key(|(_, it)| (totals[&it.address], bytes(it)));
+        largest.map(|(id, _)| *id)
     }
 
     fn remove(&mut self, id: u64) -> Option<Origin> {
         let connection = self.connections.remove(&id)?;
         self.inbound_bytes -= connection.inbound_bytes;
+        if let Some(count @ 2..) = self.connections_by_address.remove(&connection.address) {
+            self.connections_by_address
+                .insert(connection.address, count - 1);
+        }
         Some(connection.origin)
     }
 

@@ -181,10 +181,9 @@ impl<M: Message> SendQueue<M> {
         Some(Frame { message, remaining })
     }
 
-    /// The connection with the most queued data.
-    pub(crate) fn largest(&self) -> Option<u64> {
-        let largest = self.flows.iter().max_by_key(|(_, flow)| flow.bytes);
-        largest.map(|(id, _)| *id)
+    /// A connection's queued bytes, excluding control messages.
+    pub(crate) fn data_bytes(&self, id: u64) -> usize {
+        self.flows.get(&id).map_or(0, |flow| flow.bytes)
     }
 
     /// Drops all queued messages of a connection.

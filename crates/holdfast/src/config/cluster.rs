@@ -37,8 +37,8 @@ impl Role {
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct LinkConfig {
-    /// Address and port on which a worker accepts front-ends. The default suits processes on one
-    /// machine; across machines use, for example, 0.0.0.0:4443
+    /// Address and port on which a worker accepts front-ends. Across machines use, for example,
+    /// 0.0.0.0:4443. Without a data folder, the default is a free port on all interfaces
     #[arg(
         id = "link.listen",
         long = "link-listen",
@@ -192,6 +192,17 @@ impl Config {
         self.uses_postgres() && self.role.has_worker()
     }
 
+    /// The worker's limits for all front-ends together. The memory budgets account for them.
+    pub(crate) fn link_limits(&self) -> link::Limits {
+        let memory = usize::try_from(self.limits.message_memory_bytes).unwrap_or(usize::MAX);
+        link::Limits {
+            connections: self.limits.sockets as usize,
+            connections_per_address: self.limits.sockets_per_address as usize,
+            inbound_bytes: memory,
+            outbound_bytes: memory.saturating_mul(2),
+        }
+    }
+
     /// Checks the role and link settings before anything is opened.
     pub(crate) fn check_cluster(&self) -> Result<(), ClusterConfigError> {
         if !self.uses_postgres()
@@ -208,6 +219,16 @@ impl Config {
     pub(super) fn apply_cluster_defaults(&mut self, is_unset: impl Fn(&str) -> bool) {
         if self.is_stateless() && is_unset("admin-listen") {
             self.admin_listen.set_port(STATELESS_ADMIN_PORT);
+        }
+        // Stateless processes usually run in separate containers, where loopback reaches no peer.
+        if self.is_stateless() && is_unset("link.listen") {
+            let wildcards = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+            if let Some(ip) = wildcards
+                .into_iter()
+                .find(|ip| default_route_ip(*ip).is_ok())
+            {
+                self.link.listen.set_ip(ip);
+            }
         }
         if self.role == Role::Front && is_unset("store.connections") {
             self.store.connections = super::store::FRONT_CONNECTIONS;

@@ -16,7 +16,7 @@ pub struct LimitsConfig {
     )]
     pub http_connections: u32,
 
-    /// Open sockets, all addresses together. Over it upgrades get `503`
+    /// Open sockets, all addresses together. Over it upgrades get `503`, or from a worker `1013`
     #[arg(
         id = "limits.sockets",
         long = "limits-sockets",

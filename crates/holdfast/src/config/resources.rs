@@ -85,10 +85,12 @@ fn memory_limit() -> Option<u64> {
 /// A setting that consumes memory.
 struct Budget {
     key: &'static str,
-    /// Bytes of memory per unit of the setting in a front-end; 0 if it has no effect there.
+    /// Bytes of memory per unit of the setting in a front-end.
     front_bytes: u64,
     /// Likewise in a worker.
     worker_bytes: u64,
+    /// Additional bytes for each end of the link between processes.
+    link_bytes: u64,
     /// Lowest derived value.
     floor: u64,
     /// Its share of the memory that remains after the floors and the explicit settings.
@@ -102,8 +104,9 @@ const BUDGETS: [Budget; 7] = [
         key: "limits.message-memory-bytes",
         // Parsing grows a message up to five times; denser JSON has a budget of the same size.
         worker_bytes: 6,
-        // The link copies a message to encode it.
-        front_bytes: 2,
+        front_bytes: 0,
+        // A front-end holds a message and its encoding; a worker has its outbound queues.
+        link_bytes: 2,
         floor: MIN_MESSAGE_MEMORY,
         percent: 40,
         get: |config| config.limits.message_memory_bytes,
@@ -113,6 +116,7 @@ const BUDGETS: [Budget; 7] = [
         key: "space-memory-bytes",
         worker_bytes: 1,
         front_bytes: 0,
+        link_bytes: 0,
         floor: 8 * MIB,
         percent: 22,
         get: |config| config.space_memory_bytes,
@@ -122,6 +126,7 @@ const BUDGETS: [Budget; 7] = [
         key: "files.memory-bytes",
         worker_bytes: 1,
         front_bytes: 0,
+        link_bytes: 0,
         floor: 10 * MIB,
         percent: 6,
         get: |config| config.files.memory_bytes,
@@ -131,6 +136,7 @@ const BUDGETS: [Budget; 7] = [
         key: "files.cache-bytes",
         worker_bytes: 1,
         front_bytes: 0,
+        link_bytes: 0,
         floor: MIB,
         percent: 2,
         get: |config| config.files.cache_bytes,
@@ -140,6 +146,7 @@ const BUDGETS: [Budget; 7] = [
         key: "limits.sockets",
         worker_bytes: 25_000,
         front_bytes: 25_000,
+        link_bytes: 0,
         floor: 256,
         percent: 20,
         get: |config| config.limits.sockets.into(),
@@ -149,6 +156,7 @@ const BUDGETS: [Budget; 7] = [
         key: "limits.http-connections",
         worker_bytes: 0,
         front_bytes: 40_000,
+        link_bytes: 0,
         floor: 128,
         percent: 4,
         get: |config| config.limits.http_connections.into(),
@@ -159,6 +167,7 @@ const BUDGETS: [Budget; 7] = [
         // Each thread caches verified notes.
         worker_bytes: 8 * MIB,
         front_bytes: 0,
+        link_bytes: 0,
         floor: 1,
         percent: 6,
         get: |config| config.verify_threads().into(),
@@ -166,21 +175,17 @@ const BUDGETS: [Budget; 7] = [
     },
 ];
 
-impl Budget {
-    fn unit_bytes(&self, role: Role) -> u64 {
-        match role {
-            Role::All => self.front_bytes.max(self.worker_bytes),
-            Role::Front => self.front_bytes,
-            Role::Worker => self.worker_bytes,
-        }
-    }
-}
-
-/// The budgets that apply to a role.
-fn budgets(role: Role) -> impl Iterator<Item = &'static Budget> {
-    BUDGETS
-        .iter()
-        .filter(move |budget| budget.unit_bytes(role) > 0)
+/// The budgets that apply to this process, each with its bytes per unit.
+fn budgets(config: &Config) -> impl Iterator<Item = (&'static Budget, u64)> + use<> {
+    let role = config.role;
+    let link_ends = if config.has_link_port() { 2 } else { 0 };
+    let unit_bytes = move |it: &Budget| match role {
+        Role::All => it.front_bytes.max(it.worker_bytes) + link_ends * it.link_bytes,
+        Role::Front => it.front_bytes + it.link_bytes,
+        Role::Worker => it.worker_bytes + it.link_bytes,
+    };
+    let all = BUDGETS.iter().map(move |it| (it, unit_bytes(it)));
+    all.filter(|(_, bytes)| *bytes > 0)
 }
 
 fn saturate(value: u64) -> u32 {
@@ -188,8 +193,8 @@ fn saturate(value: u64) -> u32 {
 }
 
 /// Bytes needed when every budget has the given value and is fully used.
-fn memory_needed(role: Role, value: impl Fn(&Budget) -> u64) -> u64 {
-    let bytes = budgets(role).map(|budget| value(budget).saturating_mul(budget.unit_bytes(role)));
+fn memory_needed(config: &Config, value: impl Fn(&Budget) -> u64) -> u64 {
+    let bytes = budgets(config).map(|(budget, unit)| value(budget).saturating_mul(unit));
     bytes.fold(BASE_MEMORY, u64::saturating_add)
 }
 
@@ -222,16 +227,15 @@ impl Loaded {
     }
 
     fn fit_memory(&mut self, limit: u64) {
-        let spare = limit.saturating_sub(memory_needed(self.config.role, |budget| {
+        let spare = limit.saturating_sub(memory_needed(&self.config, |budget| {
             match self.is_default(budget.key) {
                 true => budget.floor,
                 false => (budget.get)(&self.config),
             }
         }));
-        let role = self.config.role;
-        let shares: u64 = budgets(role).map(|budget| budget.percent).sum();
-        for budget in budgets(role) {
-            let derived = budget.floor + spare / shares * budget.percent / budget.unit_bytes(role);
+        let shares: u64 = budgets(&self.config).map(|(it, _)| it.percent).sum();
+        for (budget, unit_bytes) in budgets(&self.config) {
+            let derived = budget.floor + spare / shares * budget.percent / unit_bytes;
             if self.is_default(budget.key) && derived < (budget.get)(&self.config) {
                 (budget.set)(&mut self.config, derived);
             }
@@ -305,7 +309,7 @@ impl Loaded {
     }
 
     fn memory_report(&self, limit: Option<u64>) -> LimitReport {
-        let needed = memory_needed(self.config.role, |budget| (budget.get)(&self.config));
+        let needed = memory_needed(&self.config, |budget| (budget.get)(&self.config));
         let need = format!("the budgets need up to {} MiB", needed.div_ceil(MIB));
         let Some(limit) = limit else {
             return LimitReport::Insufficient(format!(
@@ -317,7 +321,7 @@ impl Loaded {
             return LimitReport::Sufficient(text);
         }
         text += ", so the host may be killed under load: raise the limit";
-        for budget in budgets(self.config.role).filter(|budget| !self.is_default(budget.key)) {
+        for (budget, _) in budgets(&self.config).filter(|(it, _)| !self.is_default(it.key)) {
             text += &format!(", or lower `{}`", budget.key);
         }
         LimitReport::Insufficient(text)
@@ -368,13 +372,20 @@ mod tests {
             assert!(config.limits.message_memory_per_address_bytes > 16 * MIB);
             assert!(config.limits.sockets_per_address < config.limits.sockets);
         }
+        // The link's queues need more.
+        assert!(fit(&["--role=worker"], 192, 1 << 20, 1).1.contains("raise"));
         assert!(fit(&[], 128, 1 << 20, 1).1.contains("raise the limit"));
     }
 
     #[test]
     fn each_role_spends_its_resources_on_its_own_budgets() {
         let [all, front, worker] = ["all", "front", "worker"].map(|role| {
-            let (config, problems) = fit(&["--role", role], 256, 1 << 20, 2);
+            let (config, problems) = fit(
+                &["--role", role, "--store-url=postgres://db"],
+                320,
+                1 << 20,
+                2,
+            );
             assert_eq!(problems, "");
             config
         });

@@ -57,9 +57,20 @@ impl LinkPort {
         }))
     }
 
-    pub(super) fn serve(self, credentials: &Credentials, multiplexer: Multiplexer) -> LinkServer {
+    pub(super) fn serve(
+        self,
+        id: Holder,
+        credentials: &Credentials,
+        multiplexer: Multiplexer,
+    ) -> LinkServer {
         let shutdown = CancellationToken::new();
-        let server = link::grpc::serve(self.listener, credentials, multiplexer, shutdown.clone());
+        let server = link::grpc::serve(
+            self.listener,
+            &id.0,
+            credentials,
+            multiplexer,
+            shutdown.clone(),
+        );
         LinkServer {
             bound: self.bound,
             advertised: self.advertised,
@@ -128,7 +139,7 @@ impl Connector {
         match self.local.as_ref().filter(|_| worker.id == self.local_id) {
             Some(LocalLink::Channel(multiplexer)) => Ok(multiplexer.connect_local()),
             Some(LocalLink::Grpc(address)) => {
-                Ok(link::grpc::connect(address, &self.credentials).await?)
+                Ok(link::grpc::connect(address, &worker.id.0, &self.credentials).await?)
             }
             None => connect_to_worker(worker, &self.credentials).await,
         }
@@ -155,6 +166,6 @@ pub(crate) async fn connect_to_worker(
         }
         false => "",
     };
-    let session = link::grpc::connect(address, credentials).await;
+    let session = link::grpc::connect(address, &worker.id.0, credentials).await;
     session.map_err(|error| anyhow!("worker {} at {address}: {error}{remedy}", worker.name))
 }

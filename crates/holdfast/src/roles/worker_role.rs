@@ -37,9 +37,8 @@ impl WorkerRole {
         credentials: &Credentials,
         metrics: WorkerMetrics,
     ) -> Result<WorkerRole, HostError> {
-        let memory = usize::try_from(config.limits.message_memory_bytes).unwrap_or(usize::MAX);
-        let (multiplexer, end) = Multiplexer::with_message_memory(memory);
-        let link = port.map(|port| port.serve(credentials, multiplexer.clone()));
+        let (multiplexer, end) = Multiplexer::with_limits(config.link_limits());
+        let link = port.map(|port| port.serve(id, credentials, multiplexer.clone()));
         let config = WorkerConfig {
             name: host_name(),
             link_address: link.as_ref().map(|link| link.addresses().1.to_owned()),

@@ -9,7 +9,7 @@ use crate::{End, FrontEnd, LINK_QUEUE, LinkSender, Multiplexer, WorkerEnd};
 impl Multiplexer {
     /// Opens a session for a front-end in this process.
     pub fn connect_local(&self) -> FrontEnd {
-        let (session, frames) = self.open(usize::MAX);
+        let (session, frames) = self.open(false);
         let sender = LinkSender::new(self.worker_channel().clone(), move |message, permit| {
             session.receive(
                 Frame {

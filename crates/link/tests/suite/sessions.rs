@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use link::{
-    ConnectionId, Credentials, FrontEnd, LINK_QUEUE, MAX_MESSAGE_BYTES, Multiplexer, ReadPolicy,
-    ToFront, ToWorker, TrySendError, WorkerEnd, grpc,
+    ConnectionId, Credentials, FrontEnd, LINK_QUEUE, Limits, MAX_MESSAGE_BYTES, Multiplexer,
+    ReadPolicy, ToFront, ToWorker, TrySendError, WorkerEnd, grpc,
 };
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -44,10 +44,16 @@ async fn listen() -> (String, TcpListener) {
 
 impl Worker {
     async fn start(message_memory: usize) -> Worker {
-        let (multiplexer, end) = Multiplexer::with_message_memory(message_memory);
+        let (multiplexer, end) = Multiplexer::with_limits(Limits {
+            connections: 4,
+            connections_per_address: 3,
+            inbound_bytes: 2 * message_memory,
+            outbound_bytes: 2 * message_memory,
+        });
         let ((address, listener), shutdown) = (listen().await, CancellationToken::new());
         let server = grpc::serve(
             listener,
+            b"id",
             &credentials(),
             multiplexer.clone(),
             shutdown.clone(),
@@ -64,25 +70,39 @@ impl Worker {
     async fn connect(&self, transport: Transport) -> FrontEnd {
         match transport {
             Local => self.multiplexer.connect_local(),
-            Grpc => grpc::connect(&self.address, &credentials()).await.unwrap(),
+            Grpc => grpc::connect(&self.address, b"id", &credentials())
+                .await
+                .unwrap(),
         }
     }
 
     /// Returns the worker's id for the connection.
     async fn admit(&mut self, front: &FrontEnd, connection: ConnectionId) -> ConnectionId {
-        let peer = Did::parse("did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd").unwrap();
-        let admit = ToWorker::Admit {
-            connection,
-            space: SPACE,
-            peer,
-            read_key: None,
-            address: 1,
-        };
-        front.send(admit).await.unwrap();
+        self.admit_from(1, front, connection).await
+    }
+
+    async fn admit_from(
+        &mut self,
+        address: u64,
+        front: &FrontEnd,
+        id: ConnectionId,
+    ) -> ConnectionId {
+        front.send(admit(address, id)).await.unwrap();
         match self.end.recv().await {
             Some(ToWorker::Admit { connection, .. }) => connection,
             other => panic!("{other:?}"),
         }
+    }
+}
+
+fn admit(address: u64, connection: ConnectionId) -> ToWorker {
+    let peer = Did::parse("did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd").unwrap();
+    ToWorker::Admit {
+        connection,
+        space: SPACE,
+        peer,
+        read_key: None,
+        address,
     }
 }
 
@@ -310,6 +330,54 @@ async fn unprocessed_messages_are_bounded_across_front_ends() {
 }
 
 #[tokio::test]
+async fn eviction_picks_the_address_with_the_most_bytes() {
+    let mut worker = Worker::start(500).await;
+    let (first, second) = (worker.connect(Grpc).await, worker.connect(Local).await);
+    let mut ids = Vec::new();
+    for (address, front, id, length) in [
+        (1, &first, A, 310),
+        (1, &second, A, 300),
+        (2, &first, B, 500),
+    ] {
+        let admitted = worker.admit_from(address, front, id).await;
+        send(front, [upload(id, length)]);
+        expect(&mut worker.end, [upload(admitted, length)]).await;
+        ids.push(admitted);
+    }
+    expect(&mut worker.end, [closed(ids[0])]).await;
+}
+
+#[tokio::test]
+async fn front_ends_share_the_connection_and_outbound_limits() {
+    let mut worker = Worker::start(2 * MIB).await;
+    let (first, mut second) = (worker.connect(Local).await, worker.connect(Local).await);
+    let connection = ConnectionId(1);
+    let refused = || {
+        [ToFront::Refused {
+            connection,
+            code: 1013,
+        }]
+    };
+    let heavy = worker.admit(&first, A).await;
+    worker.admit(&first, B).await;
+    let light = worker.admit(&second, A).await;
+    send(&second, [admit(1, connection)]);
+    expect(&mut second, refused()).await;
+    worker.admit_from(2, &second, B).await;
+    send(&second, [closed(connection), admit(3, connection)]);
+    expect(&mut second, refused()).await;
+
+    send(
+        &worker.end,
+        [download(heavy, 3 * MIB), download(light, 2 * MIB)],
+    );
+    expect(&mut worker.end, [closed(heavy)]).await;
+    expect(&mut second, [download(A, 2 * MIB)]).await;
+    send(&second, [closed(connection)]);
+    worker.admit(&second, connection).await;
+}
+
+#[tokio::test]
 async fn a_backlogged_front_end_drops_the_messages_of_closed_connections() {
     let mut worker = Worker::start(64 * MIB).await;
     let front = worker.connect(Grpc).await;
@@ -369,7 +437,9 @@ async fn both_ends_detect_a_partition_and_tolerate_a_pause() {
                 let _ = copy.await;
             }
         });
-        let front = grpc::connect(&address, &credentials()).await.unwrap();
+        let front = grpc::connect(&address, b"id", &credentials())
+            .await
+            .unwrap();
         sessions.push((worker.admit(&front, A).await, front));
         freeze.cancel();
     }

@@ -14,7 +14,7 @@ use tonic::{Request, Status, Streaming};
 
 use super::{
     CONNECT_TIMEOUT, CONNECTION_WINDOW, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, STREAM_WINDOW,
-    VERSIONS, advertise, negotiate, root_cause,
+    VERSIONS, advertise, negotiate, root_cause, set_worker,
 };
 use crate::channel::stream_channel;
 use crate::proto::pb;
@@ -47,12 +47,17 @@ fn failed(error: impl Error) -> ConnectError {
 /// unresponsive for 5 s. Reconnecting is up to the caller.
 ///
 /// # Errors
-/// If the worker does not respond within 3 s, authentication fails in either direction, or there
-/// is no common protocol version.
-pub async fn connect(address: &str, credentials: &Credentials) -> Result<FrontEnd, ConnectError> {
+/// If the worker does not respond within 3 s, authentication fails in either direction, its id is
+/// not `worker_id`, or there is no common protocol version.
+pub async fn connect(
+    address: &str,
+    worker_id: &[u8],
+    credentials: &Credentials,
+) -> Result<FrontEnd, ConnectError> {
     let (to_network, requests) = stream_channel(BUFFERED_FRAMES);
     let mut request = Request::new(requests);
     advertise(VERSIONS, request.metadata_mut());
+    set_worker(worker_id, request.metadata_mut());
     let open = Box::pin(async {
         let mut client = dial(address, credentials).await?;
         let response = client.session(request).await.map_err(failed)?;

@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tonic::Status;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{MetadataMap, MetadataValue};
 
 pub use client::{ConnectError, connect};
 pub use server::serve;
@@ -20,6 +20,7 @@ pub use server::serve;
 const VERSIONS: RangeInclusive<u32> = 1..=1;
 const MIN_VERSION_KEY: &str = "link-min-version";
 const MAX_VERSION_KEY: &str = "link-max-version";
+const WORKER_KEY: &str = "link-worker-bin";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A ping is sent after this long without incoming data.
@@ -36,6 +37,20 @@ const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
 fn advertise(versions: RangeInclusive<u32>, metadata: &mut MetadataMap) {
     metadata.insert(MIN_VERSION_KEY, (*versions.start()).into());
     metadata.insert(MAX_VERSION_KEY, (*versions.end()).into());
+}
+
+fn set_worker(id: &[u8], metadata: &mut MetadataMap) {
+    metadata.insert_bin(WORKER_KEY, MetadataValue::from_bytes(id));
+}
+
+/// Stale DNS or a reused IP address can lead a front-end to the wrong worker.
+fn check_worker(id: &[u8], peer: &MetadataMap) -> Result<(), Status> {
+    match peer.get_bin(WORKER_KEY).map(MetadataValue::to_bytes) {
+        Some(Ok(expected)) if expected == id => Ok(()),
+        _ => Err(Status::failed_precondition(
+            "this address leads to a different worker",
+        )),
+    }
 }
 
 /// The highest version that both ends support.

@@ -18,12 +18,11 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     CONNECT_TIMEOUT, CONNECTION_WINDOW, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, STREAM_WINDOW,
-    VERSIONS, advertise, negotiate, root_cause,
+    VERSIONS, advertise, check_worker, negotiate, root_cause,
 };
 use crate::multiplexer::Session;
 use crate::proto::pb;
 use crate::proto::pb::link_server::{Link, LinkServer};
-use crate::queue::QUANTUM;
 use crate::{Credentials, Multiplexer};
 
 /// Beyond this, the oldest handshake is dropped, so idle callers cannot lock out a front-end.
@@ -32,14 +31,16 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves front-ends until `shutdown`, then waits up to 5 s for them to receive all queued
-/// messages. Dropping the future disconnects them immediately.
+/// messages. Dropping the future disconnects them immediately. Sessions meant for a worker other
+/// than `worker_id` are rejected.
 pub fn serve(
     listener: TcpListener,
+    worker_id: &[u8],
     credentials: &Credentials,
     multiplexer: Multiplexer,
     shutdown: CancellationToken,
 ) -> impl Future<Output = ()> + Send + use<> {
-    let credentials = credentials.clone();
+    let (worker_id, credentials) = (worker_id.to_vec(), credentials.clone());
     async move {
         let (mut handshakes, mut sessions) = (JoinSet::new(), JoinSet::new());
         let mut pending = VecDeque::<AbortHandle>::new();
@@ -50,7 +51,8 @@ pub fn serve(
                 Some(_) = sessions.join_next() => {}
                 Some(handshake) = handshakes.join_next() => match handshake {
                     Ok(Ok(stream)) => {
-                        sessions.spawn(run(stream, multiplexer.clone(), shutdown.clone()));
+                        let id = worker_id.clone();
+                        sessions.spawn(run(stream, id, multiplexer.clone(), shutdown.clone()));
                     }
                     // Not a warning, because unauthenticated callers could flood the log.
                     Ok(Err(error)) => tracing::debug!(%error, "link handshake failed"),
@@ -85,10 +87,16 @@ async fn accept(listener: &TcpListener) -> TcpStream {
 }
 
 /// Serves the single session of an authenticated connection.
-async fn run(stream: TlsStream<TcpStream>, multiplexer: Multiplexer, shutdown: CancellationToken) {
+async fn run(
+    stream: TlsStream<TcpStream>,
+    worker_id: Vec<u8>,
+    multiplexer: Multiplexer,
+    shutdown: CancellationToken,
+) {
     let to_worker = multiplexer.worker_channel().clone();
     let (opened, mut calls) = mpsc::channel(1);
     let service = TowerToHyperService::new(LinkServer::new(Service {
+        worker_id,
         multiplexer,
         opened,
     }));
@@ -135,6 +143,7 @@ async fn run(stream: TlsStream<TcpStream>, multiplexer: Multiplexer, shutdown: C
 }
 
 struct Service {
+    worker_id: Vec<u8>,
     multiplexer: Multiplexer,
     opened: mpsc::Sender<(Session, Streaming<pb::ToWorker>)>,
 }
@@ -148,7 +157,8 @@ impl Link for Service {
         request: Request<Streaming<pb::ToWorker>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         negotiate(request.metadata())?;
-        let (session, frames) = self.multiplexer.open(QUANTUM);
+        check_worker(&self.worker_id, request.metadata())?;
+        let (session, frames) = self.multiplexer.open(true);
         self.opened
             .try_send((session, request.into_inner()))
             .map_err(|_| Status::unavailable("the connection is closing"))?;

@@ -17,6 +17,7 @@ use crate::{Credentials, Multiplexer, ToWorker, WorkerEnd};
 
 /// The CA for the secret `host`, made independently with OpenSSL. It pins the derivation.
 const DERIVED_CA: &[u8] = include_bytes!("../../../tests/fixtures/derived-ca.pem");
+const WORKER: &[u8] = b"worker";
 
 fn host() -> Credentials {
     Credentials::derive(b"host").unwrap()
@@ -28,6 +29,7 @@ async fn start(credentials: &Credentials) -> (String, WorkerEnd) {
     let (multiplexer, worker) = Multiplexer::new();
     tokio::spawn(serve(
         listener,
+        WORKER,
         credentials,
         multiplexer,
         Default::default(),
@@ -48,6 +50,7 @@ async fn call(
     let messages = stream::iter(kinds.map(|kind| pb::ToWorker { id: 1, kind }));
     let mut request = tonic::Request::new(messages.chain(stream::pending()));
     advertise(versions, request.metadata_mut());
+    set_worker(WORKER, request.metadata_mut());
     Ok((client.session(request).await?, client))
 }
 
@@ -110,7 +113,10 @@ async fn an_impostor_worker_is_rejected() {
             .with_cert_resolver(impostor.server.cert_resolver.clone());
     impostor.server = Arc::new(accepts_all);
     let (address, _worker) = start(&impostor).await;
-    let error = connect(&address, &host()).await.unwrap_err().to_string();
+    let error = connect(&address, WORKER, &host())
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("invalid peer certificate"), "{error}");
 }
 
@@ -132,8 +138,8 @@ async fn supplied_certificates_replace_the_derived_ones_and_must_name_the_link()
     assert!(load("", "link.holdfast.internal").is_err());
     let supplied = load(&ca, "link.holdfast.internal").unwrap();
     let (address, _worker) = start(&supplied).await;
-    connect(&address, &supplied).await.unwrap();
-    connect(&address, &host()).await.unwrap_err();
+    connect(&address, WORKER, &supplied).await.unwrap();
+    connect(&address, WORKER, &host()).await.unwrap_err();
     for (name, expected) in [("other.internal", false), ("link.holdfast.internal", true)] {
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         let config = trusting(ca.as_bytes(), &version::TLS13)
@@ -149,13 +155,13 @@ async fn silent_peers_time_out_and_do_not_block_the_acceptor() {
     for _ in 0..2 * server::MAX_HANDSHAKES {
         idle.push(TcpStream::connect(&address).await.unwrap());
     }
-    connect(&address, &host()).await.unwrap();
+    connect(&address, WORKER, &host()).await.unwrap();
     let is_open = |socket: &&TcpStream| socket.try_read(&mut [0]).is_err();
     assert!(idle.iter().filter(is_open).count() <= server::MAX_HANDSHAKES);
 
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = silent.local_addr().unwrap().to_string();
-    connect(&address, &host()).await.unwrap_err();
+    connect(&address, WORKER, &host()).await.unwrap_err();
     for mut socket in idle {
         assert_eq!(socket.read(&mut [0]).await.unwrap(), 0);
     }
@@ -171,4 +177,11 @@ async fn a_newer_release_is_served_if_it_shares_a_version() {
     assert_eq!(worker.recv().now_or_never(), None);
     let _session = call(dial().await, next - 1..=next).await.unwrap();
     assert!(matches!(worker.recv().await, Some(ToWorker::Lookup { .. })));
+}
+
+#[tokio::test]
+async fn a_session_meant_for_another_worker_is_rejected() {
+    let (address, _worker) = start(&host()).await;
+    let error = connect(&address, b"other", &host()).await.unwrap_err();
+    assert!(error.to_string().contains("different worker"), "{error}");
 }
