@@ -170,7 +170,22 @@ async fn a_cluster_is_served_administered_and_restored_without_a_writable_disk()
     let run = |node, arguments: &str, succeeds| {
         output_of(&mut stateless(&cluster, node, arguments), succeeds)
     };
+    let key = logs.path().join("missing.key");
+    let text = run(
+        unused,
+        &format!("serve --host-key={}", key.display()),
+        false,
+    );
+    assert!(
+        text.contains("holdfast key --create") && !key.exists(),
+        "{text}"
+    );
     let hosts = start(logs.path());
+    let has_route =
+        std::net::UdpSocket::bind("0.0.0.0:0").and_then(|it| it.connect("198.51.100.1:9"));
+    if has_route.is_ok() {
+        assert!(!run(nodes[0], "admin cluster", true).contains("127.0.0.1"));
+    }
     let tenant = Tenant::add(stateless(&cluster, nodes[0], "carry add"));
     // Only one of the two owns the space.
     tenant.write(&hosts[0].url, "a").await;
@@ -205,6 +220,30 @@ async fn a_cluster_is_served_administered_and_restored_without_a_writable_disk()
     for host in &start(logs.path()) {
         eventually_eq!(tenant.read(&host.url).await, "a,b");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn start_up_waits_out_a_bucket_outage_but_not_a_misconfiguration() {
+    use crate::readiness::answers;
+    let mut cluster = Cluster::new(BINARY, &[]);
+    let node = cluster.define(Role::Front);
+    for flag in ["--bucket-url=s3://missing", "--bucket-key-id=unknown"] {
+        let text = output_of(cluster.command(node, "serve").arg(flag).as_std_mut(), false);
+        assert!(text.contains("the bucket does not work"), "{text}");
+    }
+    let metrics = cluster[node].metrics_address();
+    cluster[node].proxy(Route::Bucket).reset();
+    tokio::select! {
+        () = cluster.start(node) => panic!("ready without a bucket"),
+        () = async { eventually!(answers(metrics, "/ready", 503, "bucket does not work").await) } => {}
+    }
+    assert!(answers(metrics, "/live", 200, "").await);
+    cluster[node].proxy(Route::Bucket).heal();
+    eventually!(cluster[node].is_ready().await);
+    assert!(answers(metrics, "/metrics", 200, "minca_host_held_handshakes").await);
+
+    cluster[node].proxy(Route::Postgres).blackhole();
+    eventually!(cluster[node].log().contains("the query timed out"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

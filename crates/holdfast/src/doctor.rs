@@ -307,6 +307,9 @@ impl Storage {
         // The consistency check reports this error.
         let kept = self.ownership().await.unwrap_or_default().kept_data();
         let file = self.config.host_key_file();
+        if self.config.is_stateless() {
+            host_key::did_in(&file)?;
+        }
         let (key, path) = (host_key::open(&file, &kept)?, file.display());
         Ok(match (key, host_key::exposure_warning(&file)) {
             (_, Some(warning)) => Finding::Warn(warning),

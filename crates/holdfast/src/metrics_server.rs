@@ -19,7 +19,7 @@ use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use prometheus::{Registry, TEXT_FORMAT, TextEncoder};
 use tokio::net::TcpListener;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt;
@@ -99,7 +99,7 @@ pub struct MetricsServer {
 
 #[derive(Clone)]
 struct Served {
-    registry: Registry,
+    registry: watch::Receiver<Registry>,
     ready: ReadyCheck,
 }
 
@@ -119,7 +119,7 @@ impl MetricsServer {
     /// Serves until `stop` comes to an end.
     pub async fn serve(
         self,
-        registry: Registry,
+        registry: watch::Receiver<Registry>,
         ready: ReadyCheck,
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<()> {
@@ -153,7 +153,7 @@ impl MetricsServer {
 }
 
 async fn metrics(State(served): State<Served>) -> Response {
-    match TextEncoder::new().encode_to_string(&served.registry.gather()) {
+    match TextEncoder::new().encode_to_string(&served.registry.borrow().gather()) {
         Ok(text) => ([(CONTENT_TYPE, TEXT_FORMAT)], text).into_response(),
         Err(error) => {
             tracing::error!(%error, "the metrics can't be written as text");

@@ -203,6 +203,10 @@ async fn check_and_record(
     let found = Ownership::read(Some(database), Some(bucket)).await?;
     found.check(config, purpose)?;
     let key_file = config.host_key_file();
+    if config.is_stateless() {
+        // A key created here would be lost with the container.
+        host_key::did_in(&key_file)?;
+    }
     let (key, made) = host_key::open_or_make(&key_file, &found.kept_data(), &random()?)?;
     if let Some(warning) = host_key::exposure_warning(&key_file) {
         tracing::warn!("{warning}");

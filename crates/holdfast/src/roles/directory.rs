@@ -11,7 +11,7 @@ use front::{ConnectError, Directory, WorkerRef};
 use link::FrontEnd;
 use minca_record::content_id::ContentId;
 use parking_lot::{Mutex, RwLock};
-use store::{ClusterSnapshot, Shard, Store, Topic, WorkerInfo};
+use store::{ClusterSnapshot, Shard, Store, StoreError, Topic, WorkerInfo};
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -20,6 +20,8 @@ use crate::metrics_server::NotReady;
 
 /// Covers lost notifications and expired leases.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A hung connection must not freeze the map.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default, PartialEq)]
 struct ShardMap {
@@ -45,23 +47,6 @@ impl ShardMap {
         ShardMap {
             owners: owners.collect(),
             workers,
-        }
-    }
-
-    /// Connecting to such an address succeeds but reaches the wrong worker.
-    fn warn_of_shared_addresses(&self) {
-        let mut names = HashMap::new();
-        for (worker, info) in &self.workers {
-            if names
-                .insert(worker.address(), &info.name)
-                .is_some_and(|other| *other != info.name)
-            {
-                tracing::warn!(
-                    address = worker.address(),
-                    "workers on different machines advertise the same address: set `link.listen` \
-                     and `link.advertise` so that each has its own, and not a loopback address"
-                );
-            }
         }
     }
 }
@@ -114,7 +99,9 @@ impl ShardDirectory {
     }
 
     async fn refresh(&self) {
-        let map = match self.store.cluster_snapshot().await {
+        let snapshot = tokio::time::timeout(QUERY_TIMEOUT, self.store.cluster_snapshot()).await;
+        let timed_out = |_| Err(StoreError::Unavailable("the query timed out".to_owned()));
+        let map = match snapshot.unwrap_or_else(timed_out) {
             Ok(snapshot) => ShardMap::new(&snapshot, self.store.shards()),
             Err(error) => {
                 let is_first = self
@@ -135,7 +122,6 @@ impl ShardDirectory {
             error: None,
         };
         if *self.map.read() != map {
-            map.warn_of_shared_addresses();
             *self.map.write() = map;
             self.changes.send_replace(());
         }

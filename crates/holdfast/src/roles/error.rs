@@ -68,7 +68,26 @@ pub enum HostError {
 }
 
 impl HostError {
-    pub(super) fn is_store_outage(&self) -> bool {
+    /// Whether a retry may succeed with the same settings.
+    pub(super) fn is_outage(&self) -> bool {
+        self.is_store_outage() || self.is_bucket_outage()
+    }
+
+    fn is_bucket_outage(&self) -> bool {
+        let cause = match self {
+            // Every attempt starts with the probe, which detects a misconfiguration.
+            HostError::Probe(error) => return error.is_transient,
+            HostError::Bucket(error) => Some(error),
+            HostError::Recovery(error) => match error.downcast_ref() {
+                Some(FlushError::Bucket(error)) => Some(error),
+                _ => error.downcast_ref(),
+            },
+            _ => None,
+        };
+        matches!(cause, Some(BucketError::Unavailable(_)))
+    }
+
+    fn is_store_outage(&self) -> bool {
         let cause = match self {
             HostError::Store(error) | HostError::Worker(StartError::Store(error)) => Some(error),
             HostError::Recovery(error) => match error.downcast_ref() {

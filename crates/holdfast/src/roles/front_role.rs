@@ -65,6 +65,10 @@ impl FrontRole {
         self.front.has_failed() || self.refresher.is_finished()
     }
 
+    pub(super) fn announce_shutdown(&self) {
+        self.front.announce_shutdown();
+    }
+
     pub(super) async fn stop(self) {
         self.front.shutdown().await;
     }

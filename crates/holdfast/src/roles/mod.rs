@@ -23,7 +23,7 @@ use crate::admin_access::{self, AdminFiles};
 use crate::config::Config;
 use crate::host_key::Made;
 use front_role::FrontRole;
-use operator::OperatorPorts;
+use operator::{MetricsPort, OperatorPorts};
 use rollback::ProcessState;
 use services::{Metrics, Services};
 use transport::{Connector, LinkPort};
@@ -46,20 +46,26 @@ pub struct Host {
 }
 
 impl Host {
-    /// Starts the configured role. Waits for the database, but never for shards.
+    /// Starts the configured role. On Postgres, waits out database and bucket outages, but
+    /// never waits for shards.
     ///
     /// # Errors
     /// [`HostError`].
     pub async fn start(config: &Config, link: LinkKind) -> Result<Host, HostError> {
         config.check_cluster()?;
         config.hosting()?;
-        let should_retry = |error: &HostError| config.uses_postgres() && error.is_store_outage();
-        Host::start_with_retry(config, ProcessState::new(link)?, should_retry).await
+        let should_retry = |error: &HostError| config.uses_postgres() && error.is_outage();
+        // First, so that health probes are answered however long the rest takes.
+        let port = MetricsPort::bind(config).await?;
+        Host::start_with_retry(config, ProcessState::new(link)?, port, should_retry).await
     }
 
-    async fn start_once(config: &Config, process: ProcessState) -> Result<Host, HostError> {
-        // First, so that health probes are answered however long the rest takes.
-        let operator = OperatorPorts::bind(config).await?;
+    async fn start_once(
+        config: &Config,
+        process: ProcessState,
+        port: Arc<MetricsPort>,
+    ) -> Result<Host, HostError> {
+        let operator = OperatorPorts::bind(config, port).await?;
         let registry = operator.registry();
         process.register(registry)?;
         let metrics = Metrics::register(config.role, registry)?;
@@ -185,6 +191,10 @@ impl Host {
     pub async fn stop(mut self) -> bool {
         tracing::debug!("host stopping");
         self.operator.begin_shutdown();
+        if let (Some(front), Some(_)) = (&self.front, &self.worker) {
+            // A hosting write accepted from now on might miss the last backup.
+            front.announce_shutdown();
+        }
         drop(self.admin_files);
         // After a rollback, the worker's answers may be wrong.
         let is_stale = self.services.database.recovery().detector().has_tripped();

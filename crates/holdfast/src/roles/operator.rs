@@ -16,10 +16,16 @@ use crate::metrics_server::{LateRoutes, MetricsServer, NotReady, ReadyCheck, ser
 
 pub(super) struct OperatorPorts {
     registry: Registry,
-    readiness: watch::Sender<ReadyCheck>,
     admin_routes: LateRoutes,
-    metrics: Server,
+    metrics: Arc<MetricsPort>,
     admin: Server,
+}
+
+/// Outlives start-up attempts and restarts, so that liveness probes are always answered.
+pub(super) struct MetricsPort {
+    registry: watch::Sender<Registry>,
+    readiness: watch::Sender<ReadyCheck>,
+    server: Server,
 }
 
 struct Server {
@@ -55,9 +61,8 @@ impl Drop for Server {
     }
 }
 
-impl OperatorPorts {
-    /// `/ready` and the admin API answer 503 until [`OperatorPorts::set_started`].
-    pub(super) async fn bind(config: &Config) -> Result<OperatorPorts, HostError> {
+impl MetricsPort {
+    pub(super) async fn bind(config: &Config) -> Result<Arc<MetricsPort>, HostError> {
         let failed = |source| HostError::Listen {
             address: config.metrics_listen,
             source,
@@ -65,19 +70,40 @@ impl OperatorPorts {
         let metrics = MetricsServer::bind(config.metrics_listen)
             .await
             .map_err(failed)?;
+        let (registry, exported) = watch::channel(Registry::new());
+        let (readiness, current) = watch::channel(unready("starting"));
+        let check = Arc::new(move || current.borrow()());
+        let server = Server::spawn(metrics.local_address().map_err(failed)?, |shutdown| {
+            metrics.serve(exported, check, shutdown.cancelled_owned())
+        });
+        Ok(Arc::new(MetricsPort {
+            registry,
+            readiness,
+            server,
+        }))
+    }
+
+    pub(super) fn set_unready(&self, cause: &str) {
+        self.readiness.send_replace(unready(cause));
+    }
+}
+
+impl OperatorPorts {
+    /// `/ready` and the admin API answer 503 until [`OperatorPorts::set_started`].
+    pub(super) async fn bind(
+        config: &Config,
+        metrics: Arc<MetricsPort>,
+    ) -> Result<OperatorPorts, HostError> {
         let (admin, admin_address) = listen(config.admin_listen).await?;
         let (registry, admin_routes) = (Registry::new(), LateRoutes::default());
-        let (readiness, current) = watch::channel(unready("waiting for the database"));
-        let check = Arc::new(move || current.borrow()());
+        metrics.registry.send_replace(registry.clone());
+        metrics.set_unready("waiting for the database");
         Ok(OperatorPorts {
-            metrics: Server::spawn(metrics.local_address().map_err(failed)?, |shutdown| {
-                metrics.serve(registry.clone(), check, shutdown.cancelled_owned())
-            }),
+            metrics,
             admin: Server::spawn(admin_address, |shutdown| {
                 serve_until(admin, admin_routes.router(), shutdown.cancelled_owned())
             }),
             registry,
-            readiness,
             admin_routes,
         })
     }
@@ -87,7 +113,11 @@ impl OperatorPorts {
     }
 
     pub(super) fn metrics_address(&self) -> SocketAddr {
-        self.metrics.address
+        self.metrics.server.address
+    }
+
+    pub(super) fn metrics_port(&self) -> Arc<MetricsPort> {
+        Arc::clone(&self.metrics)
     }
 
     pub(super) fn admin_address(&self) -> SocketAddr {
@@ -95,16 +125,16 @@ impl OperatorPorts {
     }
 
     pub(super) fn set_unready(&self, cause: &str) {
-        self.readiness.send_replace(unready(cause));
+        self.metrics.set_unready(cause);
     }
 
     pub(super) fn set_started(&self, admin_routes: Router, readiness: ReadyCheck) {
         self.admin_routes.set(admin_routes);
-        self.readiness.send_replace(readiness);
+        self.metrics.readiness.send_replace(readiness);
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        self.metrics.task.is_finished() || self.admin.task.is_finished()
+        self.metrics.server.task.is_finished() || self.admin.task.is_finished()
     }
 
     /// Fails readiness and accepts no more admin requests. Metrics and `/live` stay up.
@@ -113,9 +143,10 @@ impl OperatorPorts {
         self.admin.shutdown.cancel();
     }
 
-    /// Returns once both ports are closed.
+    /// Closes the admin port, and the metrics port unless a restart holds it.
     pub(super) async fn stop(self) {
-        for mut server in [self.admin, self.metrics] {
+        let metrics = Arc::into_inner(self.metrics).map(|port| port.server);
+        for mut server in std::iter::once(self.admin).chain(metrics) {
             server.shutdown.cancel();
             if let Err(error) = (&mut server.task).await {
                 tracing::error!(%error, "the metrics or admin task failed");

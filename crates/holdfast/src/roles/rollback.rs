@@ -12,7 +12,7 @@ use bucket::{Bucket, FlushError};
 use prometheus::{IntCounter, Registry};
 use store::{Holder, Shard};
 
-use super::{Host, HostError, LinkKind, random};
+use super::{Host, HostError, LinkKind, MetricsPort, random};
 use crate::config::Config;
 use crate::database::Database;
 use crate::ownership::Purpose;
@@ -163,7 +163,7 @@ impl Host {
         );
         let mut config = config.clone();
         config.listen = self.listening;
-        config.metrics_listen = self.metrics_listening();
+        let port = self.operator.metrics_port();
         config.admin_listen = self.admin_listening();
         if let Some((bound, _)) = self.link_addresses() {
             config.link.listen = bound;
@@ -174,7 +174,7 @@ impl Host {
         process.rollbacks.inc();
         self.stop().await;
         let should_retry = |error: &HostError| !matches!(error, HostError::HostKey(_));
-        let host = Host::start_with_retry(&config, process, should_retry).await?;
+        let host = Host::start_with_retry(&config, process, port, should_retry).await?;
         tracing::info!("serving again after the database rollback");
         Ok(host)
     }
@@ -182,16 +182,20 @@ impl Host {
     pub(super) async fn start_with_retry(
         config: &Config,
         process: ProcessState,
+        port: Arc<MetricsPort>,
         should_retry: impl Fn(&HostError) -> bool,
     ) -> Result<Host, HostError> {
         let backoff = ExponentialBuilder::new()
             .with_jitter()
             .with_max_delay(MAX_RESTART_DELAY)
             .without_max_times();
-        (|| Box::pin(Host::start_once(config, process.clone())))
+        (|| Box::pin(Host::start_once(config, process.clone(), Arc::clone(&port))))
             .retry(backoff)
             .when(should_retry)
-            .notify(|error, _| tracing::error!(%error, "start-up failed and will be retried"))
+            .notify(|error, _| {
+                tracing::error!(%error, "start-up failed and will be retried");
+                port.set_unready(&format!("retrying the start-up: {error}"));
+            })
             .await
     }
 }

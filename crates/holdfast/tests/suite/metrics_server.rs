@@ -40,6 +40,7 @@ async fn it_tells_metrics_and_health_until_it_is_stopped() {
         .unwrap();
     let address = server.local_address().unwrap();
     let (stop, stopped) = oneshot::channel::<()>();
+    let (_, registry) = tokio::sync::watch::channel(registry);
     let serving = tokio::spawn(server.serve(registry, ready, async { drop(stopped.await) }));
 
     let (status, head, body) = get(address, "/metrics").await;
@@ -81,6 +82,7 @@ async fn a_request_that_never_ends_does_not_hold_the_stop_up() {
     let (stop, stopped) = oneshot::channel::<()>();
     let ready = Arc::new(|| Ok(()));
     let registry = Registry::new();
+    let (_, registry) = tokio::sync::watch::channel(registry);
     let serving = tokio::spawn(server.serve(registry, ready, async { drop(stopped.await) }));
     let mut socket = TcpStream::connect(address).await.unwrap();
     socket.write_all(b"GET /live HTTP/1.1\r\nho").await.unwrap();
