@@ -330,7 +330,7 @@ async fn idle_socket_kib() -> f64 {
         tokio::time::sleep(Duration::from_secs(2)).await;
         let kib = |ids: &[NodeId]| {
             ids.iter()
-                .map(|&id| support::resident_kib_of(cluster[id].pid()))
+                .map(|&id| anonymous_kib(cluster[id].pid()))
                 .sum::<f64>()
         };
         resident.push([kib(&fronts), kib(&workers)]);
@@ -344,5 +344,19 @@ async fn idle_socket_kib() -> f64 {
     let [front, worker] =
         [0, 1].map(|role| (resident[1][role] - resident[0][role]) / IDLE_SOCKETS as f64);
     println!("  KiB per socket: front-end {front:.1}, worker {worker:.1}");
+    assert!(
+        front > 0.0 && worker > 0.0,
+        "memory shrank, so the baseline is invalid"
+    );
     front + worker
+}
+
+/// Heap and stacks. `VmRSS` also counts the executable's pages, which the kernel may evict.
+fn anonymous_kib(pid: u32) -> f64 {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let field = |name: &str| {
+        let value = status.split_once(name).unwrap().1.split_whitespace().next();
+        value.unwrap().parse::<f64>().unwrap()
+    };
+    field("RssAnon:") + field("VmSwap:")
 }

@@ -69,12 +69,7 @@ pub(crate) fn serve(folder: &Path, flags: &[&str]) -> Served {
 
 /// Resident memory of a process.
 pub(crate) fn resident_kib(process: &Child) -> f64 {
-    resident_kib_of(process.id())
-}
-
-/// Like [`resident_kib`], by process id.
-pub(crate) fn resident_kib_of(pid: u32) -> f64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let status = std::fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
     let line = status.lines().find(|line| line.starts_with("VmRSS:"));
     let kib = line.and_then(|line| line.split_whitespace().nth(1));
     kib.unwrap().parse().unwrap()
