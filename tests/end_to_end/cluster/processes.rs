@@ -47,7 +47,7 @@ async fn random_faults_break_no_invariant() {
     let seed = variable("CHAOS_SEED", 1);
     let faults = variable("CHAOS_FAULTS", MIN_FAULTS).max(MIN_FAULTS);
     log(format_args!("CHAOS_SEED={seed} CHAOS_FAULTS={faults}"));
-    let mut cluster = Cluster::new(BINARY, &["--bucket-flush-after-seconds=10"]);
+    let mut cluster = Cluster::new(BINARY, &["--bucket-flush-after-seconds=20"]);
     let audit = Audit::install(&mut cluster);
     let (fronts, workers) = start(&mut cluster).await;
     let (rounds, mut tasks) = (watch::Sender::new(()), JoinSet::new());
