@@ -50,7 +50,9 @@ impl Stats {
         self.connections.redials += 1;
         match error {
             None => self.disconnected -= 1,
-            Some(ConnectError::Dial(DialError::Io(_))) => self.connections.failed_connects += 1,
+            Some(ConnectError::Dial(DialError::Io(_) | DialError::WebSocket(_))) => {
+                self.connections.failed_connects += 1
+            }
             Some(_) => self.connections.refused_handshakes += 1,
         }
         if let Some(error) = error {
