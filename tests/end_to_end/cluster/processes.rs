@@ -104,10 +104,13 @@ async fn random_faults_break_no_invariant() {
     for team in &mut teams {
         team.assert_removals_hold().await;
     }
-    until("the restore completes", async || {
-        audit.count("spaces WHERE to_restore IS NOT NULL").await == 0
-    })
-    .await;
+    let unrestored = async || audit.count("spaces WHERE to_restore IS NOT NULL").await;
+    while let before @ 1.. = unrestored().await {
+        until("the restore makes progress", async || {
+            unrestored().await < before
+        })
+        .await;
+    }
     log("restored");
     for team in &mut teams {
         Box::pin(team.assert_served()).await;
