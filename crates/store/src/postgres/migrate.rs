@@ -42,6 +42,7 @@ pub struct Migrated {
 ///
 /// # Errors
 /// [`OpenError::Shards`] if the database has a different number of shards;
+/// [`OpenError::InUse`] if a migration would break running workers;
 /// [`StoreError::UnknownSchema`] if its schema is newer and incompatible; connection errors.
 pub async fn migrate(
     options: &PostgresOptions,
@@ -54,6 +55,9 @@ pub async fn migrate(
     };
     let mut connection = options.connector.connect(session).await?;
     let from = found(&mut connection).await?;
+    if from > 0 && has_breaking_migration(from) && has_live_leases(&mut connection).await? {
+        return Err(OpenError::InUse);
+    }
     schema::tolerant(&MIGRATIONS)
         .run(&mut connection)
         .await
@@ -78,6 +82,21 @@ pub async fn migrate(
             shards: found,
         }),
     }
+}
+
+/// Whether a migration after `from` declares no compatibility with older programs.
+fn has_breaking_migration(from: i64) -> bool {
+    let mut pending = MIGRATIONS.iter().filter(|it| it.version > from);
+    pending.any(|it| !it.sql.as_str().contains("INSERT INTO schema_compatibility"))
+}
+
+async fn has_live_leases(connection: &mut PgConnection) -> Result<bool, StoreError> {
+    sqlx::query_scalar(
+        "SELECT EXISTS (SELECT FROM leases WHERE holder IS NOT NULL AND runs_out > now())",
+    )
+    .fetch_one(connection)
+    .await
+    .map_err(failed)
 }
 
 /// Returns the schema's version. Refuses an older schema, and a newer one unless it is declared

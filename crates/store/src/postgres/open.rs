@@ -52,6 +52,11 @@ pub enum OpenError {
         /// The value it has.
         found: String,
     },
+    /// A pending migration is incompatible with the running release.
+    #[error(
+        "this upgrade is incompatible with the running release and cannot be rolled back: stop all holdfast processes, back up the database, then migrate again"
+    )]
+    InUse,
     /// The database was divided into another number of shards when it was first migrated.
     #[error("the database is divided into {found} shards, and was to be divided into {asked}")]
     Shards {

@@ -265,12 +265,16 @@ async fn a_reader_gives_all_of_a_space_as_it_was_at_one_moment() {
 }
 
 #[tokio::test]
-async fn migrating_to_the_cluster_schema_keeps_the_write_counts() {
+async fn migrating_to_the_cluster_schema_requires_a_stop_and_keeps_the_write_counts() {
     let server = Server::start();
     let mut meddler = Meddler::at(&server).await;
     let migrations = sqlx::migrate!("../../migrations/postgres");
     migrations.run_to(20, &mut meddler.0).await.unwrap();
     server.run_sql("INSERT INTO leases (shard, term, runs_out, writes) VALUES (0, 1, now(), 7)");
+    server.run_sql("UPDATE leases SET holder = 'a running worker', runs_out = 'infinity'");
+    let refused = migrate(&options(&server), Some(1)).await.unwrap_err();
+    assert!(refused.to_string().contains("stop all"), "{refused}");
+    server.run_sql("UPDATE leases SET holder = NULL");
     assert_eq!(migrate(&options(&server), Some(1)).await.unwrap().from, 20);
     assert!(meddler.is_true("SELECT writes = 7 FROM shard_writes").await);
 }
