@@ -247,6 +247,25 @@ async fn start_up_waits_out_a_bucket_outage_but_not_a_misconfiguration() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_takes_no_shards_until_its_advertised_address_works() {
+    use crate::readiness::answers;
+    let mut cluster = Cluster::new(BINARY, &[]);
+    let node = cluster.define(Role::Worker);
+    let metrics = cluster[node].metrics_address();
+    cluster[node].proxy(Route::Link).reset();
+    tokio::select! {
+        () = cluster.start(node) => panic!("ready although unreachable"),
+        () = async { eventually!(answers(metrics, "/ready", 503, "link.advertise").await) } => {}
+    }
+    cluster
+        .postgres()
+        .run_sql("DO 'BEGIN ASSERT NOT EXISTS (SELECT FROM workers); END'");
+    cluster[node].proxy(Route::Link).heal();
+    eventually!(cluster[node].is_ready().await);
+    cluster.until_balanced().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readiness_and_diagnostics_follow_the_role() {
     let mut cluster = Cluster::new(BINARY, &[]);
     let front = cluster.add(Role::Front).await;

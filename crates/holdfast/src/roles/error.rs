@@ -56,6 +56,11 @@ pub enum HostError {
     /// The role or link settings are invalid.
     #[error(transparent)]
     Cluster(#[from] ClusterConfigError),
+    /// The advertised link address does not lead to this worker, or not yet.
+    #[error(
+        "this worker cannot reach its own link port at {address}: {cause}; check `link.advertise` and `link.listen`"
+    )]
+    LinkUnreachable { address: String, cause: String },
     /// The worker could not start.
     #[error(transparent)]
     Worker(#[from] StartError),
@@ -70,7 +75,9 @@ pub enum HostError {
 impl HostError {
     /// Whether a retry may succeed with the same settings.
     pub(super) fn is_outage(&self) -> bool {
-        self.is_store_outage() || self.is_bucket_outage()
+        self.is_store_outage()
+            || self.is_bucket_outage()
+            || matches!(self, HostError::LinkUnreachable { .. })
     }
 
     fn is_bucket_outage(&self) -> bool {

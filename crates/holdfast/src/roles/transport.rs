@@ -92,6 +92,22 @@ impl LinkServer {
         (self.bound, &self.advertised)
     }
 
+    /// Checks that the advertised address leads to this worker, whose shards would otherwise be
+    /// unreachable.
+    pub(super) async fn check_address(
+        &self,
+        id: Holder,
+        credentials: &Credentials,
+    ) -> Result<(), HostError> {
+        let session = link::grpc::connect(&self.advertised, &id.0, credentials).await;
+        session
+            .map(drop)
+            .map_err(|error| HostError::LinkUnreachable {
+                address: self.advertised.clone(),
+                cause: error.to_string(),
+            })
+    }
+
     pub(super) fn has_failed(&self) -> bool {
         self.task.is_finished()
     }

@@ -39,6 +39,9 @@ impl WorkerRole {
     ) -> Result<WorkerRole, HostError> {
         let (multiplexer, end) = Multiplexer::with_limits(config.link_limits());
         let link = port.map(|port| port.serve(id, credentials, multiplexer.clone()));
+        if let Some(link) = &link {
+            link.check_address(id, credentials).await?;
+        }
         let config = WorkerConfig {
             name: host_name(),
             link_address: link.as_ref().map(|link| link.addresses().1.to_owned()),
