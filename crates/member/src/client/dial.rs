@@ -27,9 +27,11 @@ use super::redial::Ended;
 use super::stream::{self, AHEAD, Stream};
 use crate::clock::UnixTime;
 
-/// What is waited for at most, for each of: TCP and TLS and the upgrade together, the challenge,
-/// the welcome.
-pub(super) const WAIT: Duration = Duration::from_millis(HELLO_WAIT_MS);
+/// For connecting and upgrading, and for closing.
+const IO_TIMEOUT: Duration = Duration::from_millis(HELLO_WAIT_MS);
+
+/// Per step. Outlasts the time for which a host holds a handshake while a shard has no owner.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(super) type Socket = WebSocketStream<Box<dyn Stream>>;
 
@@ -141,13 +143,9 @@ pub struct Caller<'a> {
 }
 
 /// Dials and does the client's part of the handshake. What comes back is open; nothing was said on
-/// it yet. `timeout` applies to each step.
-pub(super) async fn dial(
-    url: &NodeUrl,
-    caller: &Caller<'_>,
-    timeout: Duration,
-) -> Result<(Socket, Did), DialError> {
-    let mut socket = within(timeout, "the upgrade", upgrade(url, caller)).await?;
+/// it yet.
+pub(super) async fn dial(url: &NodeUrl, caller: &Caller<'_>) -> Result<(Socket, Did), DialError> {
+    let mut socket = within(IO_TIMEOUT, "the upgrade", upgrade(url, caller)).await?;
     let did = caller.session.did();
     let pin = url.pin();
     let view = ClientView {
@@ -157,7 +155,12 @@ pub(super) async fn dial(
         pin: pin.as_ref(),
     };
 
-    let message = within(timeout, "the challenge", next_message(&mut socket)).await?;
+    let message = within(
+        HANDSHAKE_TIMEOUT,
+        "the challenge",
+        next_message(&mut socket),
+    )
+    .await?;
     let challenge = match read_challenge(as_frame(&message), &view) {
         Ok(challenge) => challenge,
         Err(close) => {
@@ -168,7 +171,7 @@ pub(super) async fn dial(
     let hello = write_hello(&view, &challenge, caller.session, &caller.read_keys, None);
     socket.send(Message::text(hello)).await?;
 
-    let message = within(timeout, "the welcome", next_message(&mut socket)).await?;
+    let message = within(HANDSHAKE_TIMEOUT, "the welcome", next_message(&mut socket)).await?;
     let now = UnixTime::now().seconds();
     if let Err(error) = check_welcome(as_frame(&message), &view, &challenge, now) {
         close_with(&mut socket, Close::ProtocolError).await;
@@ -244,7 +247,7 @@ async fn close_with(socket: &mut Socket, close: Close) {
         reason: close.reason().into(),
     };
     // The socket is given up whether or not this arrives.
-    let _ = tokio::time::timeout(WAIT, socket.close(Some(frame))).await;
+    let _ = tokio::time::timeout(IO_TIMEOUT, socket.close(Some(frame))).await;
 }
 
 /// The payload of a `who` this client sends is its note, if it has one.

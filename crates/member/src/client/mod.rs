@@ -193,7 +193,7 @@ impl Connection {
             nonce,
             extra_roots: options.extra_roots,
         };
-        let (socket, node) = dial::dial(url, &caller, dial::WAIT).await?;
+        let (socket, node) = dial::dial(url, &caller).await?;
         let mut connection = Connection {
             socket,
             node,

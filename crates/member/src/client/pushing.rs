@@ -1,8 +1,6 @@
 //! A connection that only pushes what was signed beforehand, with no replica behind it: what a
 //! load is made of.
 
-use std::time::Duration;
-
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt, StreamExt};
 use minca_record::content_id::ContentId;
@@ -16,9 +14,6 @@ use tokio_tungstenite::tungstenite::Message;
 
 use super::dial::{self, Caller, DialError, Socket};
 use super::{ConnectionError, broken};
-
-/// Outlasts the time for which a host holds a handshake. The reference client has no timeout at all.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A request for versions (05 §6.4). Its id is constant, so send one at a time.
 pub fn want(from: &Did, ids: &[ContentId]) -> Vec<u8> {
@@ -45,7 +40,7 @@ pub async fn open(
     caller: &Caller<'_>,
     note: Option<&Value>,
 ) -> Result<(Pusher, Answers), DialError> {
-    let (mut socket, _) = dial::dial(url, caller, HANDSHAKE_TIMEOUT).await?;
+    let (mut socket, _) = dial::dial(url, caller).await?;
     let who = dial::who(&caller.session.did(), note);
     socket.send(Message::binary(who)).await?;
     let (sink, stream) = socket.split();
