@@ -153,6 +153,9 @@ impl Router {
             let link = timeout(CONNECT_TIMEOUT, self.directory.connect(&worker)).await;
             match link.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(link) => {
+                    if std::mem::take(&mut has_warned) {
+                        tracing::info!(worker = id, address, "connected to the worker again");
+                    }
                     let started = Instant::now();
                     self.serve(&worker, link).await;
                     if !self.directory.has_shards(&worker) {
@@ -165,7 +168,7 @@ impl Router {
                         "lost the link to a worker; reconnecting"
                     );
                     if started.elapsed() > MAX_BACKOFF {
-                        (delays, has_warned) = (backoff(), false);
+                        delays = backoff();
                     }
                 }
                 Err(error) => {

@@ -48,6 +48,8 @@ pub(super) struct Balancer {
     members: Vec<Holder>,
     handovers: FuturesUnordered<BoxFuture<'static, ()>>,
     is_leaving: bool,
+    /// The last logged number of shards, and leadership.
+    logged: Option<(usize, bool)>,
 }
 
 /// The result of one round.
@@ -75,6 +77,7 @@ impl Balancer {
             members: Vec::new(),
             handovers: FuturesUnordered::new(),
             is_leaving: false,
+            logged: None,
         }
     }
 
@@ -172,6 +175,7 @@ impl Balancer {
         if unowned > 0 || plan.is_moving || !self.handovers.is_empty() {
             return Ok(unsettled);
         }
+        self.log_change();
         // Expiry sends no notification.
         let leases = snapshot.shards.iter().flatten().chain(&snapshot.leader);
         let workers = snapshot.workers.iter().map(|it| it.expires_in);
@@ -180,6 +184,15 @@ impl Balancer {
             is_settled: true,
             next_in: expiries.min().unwrap_or(POLL_INTERVAL) + EXPIRY_MARGIN,
         })
+    }
+
+    fn log_change(&mut self) {
+        let shards = self.shared.shards().len();
+        let is_leader = self.table.get(Shard::LEADER).is_some();
+        let previous = self.logged.replace((shards, is_leader));
+        if previous.is_some_and(|it| it != (shards, is_leader)) {
+            tracing::info!(shards, is_leader, "this worker's assignment changed");
+        }
     }
 
     /// After a database outage every registration has expired. The first worker to reconnect keeps
