@@ -459,6 +459,8 @@ fn indexes_of(table: &str) -> i64 {
         "carry_spaces" => 4 + 1,
         "passes" => 3,
         "outbox" => 4,
+        // One copies the write counts.
+        "leases" => 1 + 1,
         "accepted_requests" | "audited_calls" | "changed_passes" | "suspended" => 2,
         "collections" | "accounts" | "notes" | "store_writers" | "replaced_segments" => 2,
         _ => 1,

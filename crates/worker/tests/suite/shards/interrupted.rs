@@ -81,7 +81,8 @@ async fn the_new_owner_finishes_a_deletion() {
     let bucket = Bucket::new(cluster.objects.clone(), "").unwrap();
     let pending = || cluster.store.spaces_to_delete(Shard(MOVING), 1);
     let (mut owner, mut faults) = cluster.start_faulty(1).await;
-    for requests in [3_u8, 6, 9] {
+    // Fewer than a deletion makes even if no other job uses the bucket meanwhile.
+    for requests in [2_u8, 3, 4] {
         let mut device = Device::join(&mut owner, MOVING).await;
         let space = device.space.id();
         device.write(&mut owner).await;
