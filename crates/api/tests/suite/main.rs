@@ -103,6 +103,10 @@ impl Host {
         retention.read().await.unwrap();
         let host = Host::follower(store, Arc::new(folder), settings, policy, clock).await;
         host.lead().await;
+        // These jobs run at the start of a term, and would race with a test's own sweep or scan.
+        for job in ["sweep", "quota"] {
+            testkit::eventually!(host.metrics.runs(job, "ok") > 0);
+        }
         host
     }
 
