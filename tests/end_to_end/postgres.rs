@@ -62,7 +62,7 @@ async fn an_operator_migrates_and_has_spaces_held_on_postgres() {
     assert!(!early.status.success());
     assert!(
         said(&early).contains(&format!(
-            "the database's schema is at version 0, and this program's is version {last}; \
+            "the database schema is at version 0, but this release uses version {last}; \
              `holdfast migrate` brings an older one up to date"
         )),
         "{}",
@@ -108,8 +108,7 @@ async fn a_database_is_divided_as_asked_and_never_otherwise() {
     let otherwise = run(&["migrate", "--shards", "64"]).await;
     assert!(!otherwise.status.success());
     assert!(
-        said(&otherwise)
-            .contains("the database is divided into 8 shards, and was to be divided into 64"),
+        said(&otherwise).contains("the database has 8 shards, but 64 were requested"),
         "{}",
         said(&otherwise)
     );

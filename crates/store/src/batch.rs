@@ -11,16 +11,18 @@ use minca_sync::shallow::Sums;
 use crate::BatchError;
 use crate::runs::ItemSums;
 
-pub(crate) const OTHER_SHARD: &str = "its space is not in the lease's shard";
-pub(crate) const HELD_ALREADY: &str = "a version to keep is held already";
-pub(crate) const NO_STUB_TO_FILL: &str = "a version to fill is not held as a stub";
-pub(crate) const NO_BODY_TO_DROP: &str = "a version to drop the body of has none";
-pub(crate) const HEAD_NOT_HELD: &str = "a head names a version of its record that is not held";
-const NAMED_TWICE: &str = "it names a version twice";
-const FILES_OF_NONE: &str = "it names files of a version that it does not keep whole";
-const FILE_NAMED_TWICE: &str = "it names a file twice for one version";
-const NO_FILE_SIZE: &str = "no file has the size that it names one with";
-const NUMBER_TOO_LARGE: &str = "a timestamp or seq is over 2^63 − 1";
+pub(crate) const OTHER_SHARD: &str = "the space is not in the lease's shard";
+pub(crate) const HELD_ALREADY: &str = "an inserted version already exists";
+pub(crate) const NO_STUB_TO_FILL: &str =
+    "a body was supplied for a version that is not stored as a stub";
+pub(crate) const NO_BODY_TO_DROP: &str = "a body to drop is not stored";
+pub(crate) const HEAD_NOT_HELD: &str =
+    "a head refers to a version that is not stored for its record";
+const NAMED_TWICE: &str = "a version is listed twice";
+const FILES_OF_NONE: &str = "files are listed for a version that is not stored whole";
+const FILE_NAMED_TWICE: &str = "a file is listed twice for one version";
+const NO_FILE_SIZE: &str = "a file size is out of range";
+const NUMBER_TOO_LARGE: &str = "a timestamp or seq exceeds 2^63 - 1";
 
 /// What a batch adds to a space's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

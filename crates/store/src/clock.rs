@@ -153,21 +153,21 @@ impl ClockState {
 pub enum ClockProblem {
     /// The host and the database disagree.
     #[error(
-        "the clocks of the host and the database differ by {0} s, so the subscription sweep is held: \
-         check time synchronization on both machines"
+        "the clocks of the host and the database differ by {0} s, so the subscription sweep is \
+         paused: check time synchronization on both machines"
     )]
     Skew(u64),
     /// The clock is earlier than a time confirmed before.
     #[error(
-        "the clock was set back by {0} s, so deletions are held: check the system time; if it is right, \
-         no action is needed"
+        "the clock was set back by {0} s, so deletions are paused: check the system time; if it \
+         is right, no action is needed"
     )]
     Behind(u64),
     /// The clock is later than the running time explains.
     #[error(
-        "the clock is {0} s ahead of the last confirmed time (a clock jump, downtime or a restore), so \
-         sweeps and deletions due in that interval are held: check the system time; if it is right, \
-         they resume within 14 days of running"
+        "the clock is {0} s ahead of the last confirmed time (a clock jump, downtime or a \
+         restore), so sweeps and deletions due in that interval are paused: check the system \
+         time; if it is right, they resume within 14 days of running"
     )]
     Ahead(u64),
 }
@@ -307,7 +307,7 @@ impl RetentionClock {
         if kind(status) != previous.and_then(|(status, _)| kind(status)) {
             match status.problem() {
                 Some(problem) => tracing::warn!("{problem}"),
-                None => tracing::info!("the clock is confirmed; deletions are no longer held"),
+                None => tracing::info!("the clock is confirmed; deletions have resumed"),
             }
         }
         *previous = Some((status, count));

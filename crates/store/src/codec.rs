@@ -39,7 +39,7 @@ pub(crate) fn to_milliseconds(time: Duration) -> i64 {
 
 /// A count as it was written.
 pub(crate) fn count(number: i64) -> Result<u64, StoreError> {
-    u64::try_from(number).map_err(|_| corrupt("a count is below zero"))
+    u64::try_from(number).map_err(|_| corrupt("a count is negative"))
 }
 
 /// An id as it was written.
@@ -116,7 +116,7 @@ pub(crate) fn item_of_key(key: &[u8]) -> Result<Item, StoreError> {
 /// checked again, which costs a square root: see [`Dids`](minca_record::did::Dids)
 /// where there are many.
 pub(crate) fn did(text: &str) -> Result<Did, StoreError> {
-    Did::parse(text).map_err(|_| corrupt("a DID is none"))
+    Did::parse(text).map_err(|_| corrupt("a DID is malformed"))
 }
 
 /// A file as its id and its size were written.
@@ -185,7 +185,7 @@ pub(crate) fn door_of(row: Option<Option<String>>) -> Result<Option<Door>, Store
 
 /// The index of a file's part as it was written.
 pub(crate) fn part(index: i64) -> Result<u32, StoreError> {
-    u32::try_from(index).map_err(|_| corrupt("a file's part has no number that a part can have"))
+    u32::try_from(index).map_err(|_| corrupt("a file part index is out of range"))
 }
 
 /// Where files that are gone through from the last to the first go on: before this one, or

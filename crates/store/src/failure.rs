@@ -29,11 +29,13 @@ pub(crate) fn of_driver(error: &sqlx::Error) -> StoreError {
         sqlx::Error::Configuration(error) => {
             unavailable(&format!("a connection could not be set up: {error}"))
         }
-        sqlx::Error::RowNotFound => corrupt("a row that must be there is not"),
+        sqlx::Error::RowNotFound => corrupt("a required row is missing"),
         sqlx::Error::ColumnDecode { .. }
         | sqlx::Error::Decode(_)
-        | sqlx::Error::ColumnNotFound(_) => corrupt("a column is not of the type it must be"),
-        sqlx::Error::Encode(_) => corrupt("a value can't be written as the database has it"),
+        | sqlx::Error::ColumnNotFound(_) => {
+            corrupt("a column is missing or has an unexpected type")
+        }
+        sqlx::Error::Encode(_) => corrupt("a value cannot be encoded for its column"),
         _ => unavailable(
             "the database driver failed unexpectedly; restart the host and report this as a bug",
         ),

@@ -73,7 +73,7 @@ impl Stage {
             2 => Stage::OtherSize,
             3 => Stage::Dropped,
             4 => Stage::Deleting,
-            _ => return Err(corrupt("a file is at no stage there is")),
+            _ => return Err(corrupt("a file has an unknown stage")),
         })
     }
 

@@ -175,13 +175,13 @@ pub struct SpaceBatch {
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The lease's term is over. Nothing was written; whoever holds it must stop.
-    #[error("the lease has been taken over: its term is no longer current")]
+    #[error("the shard's lease was taken over: its term is no longer current")]
     Fenced,
     /// The space was never carried here, so there is nothing to write about it.
-    #[error("the space was never held here")]
+    #[error("the space is not hosted here")]
     NotHeld,
     /// Everything of the space is being deleted, which is to end before it is held again.
-    #[error("what was stored of the space is still being deleted: try again in a while")]
+    #[error("the space's earlier data is still being deleted: try again later")]
     Deleting,
     /// The database did not answer, or answered that it can't now. Worth trying again.
     #[error("the database is unavailable: {0}")]
@@ -193,7 +193,7 @@ pub enum StoreError {
     #[error("the database has invalid contents: {0}; check it with `holdfast verify`")]
     Corrupt(String),
     /// The schema is older than this program's, or newer and not declared compatible with it.
-    #[error("the database's schema is at version {found}, and this program's is version {known}{}", schema::remedy(*.found, *.known))]
+    #[error("the database schema is at version {found}, but this release uses version {known}{}", schema::remedy(*.found, *.known))]
     UnknownSchema {
         /// The last migration the database has been through.
         found: i64,
@@ -206,10 +206,10 @@ pub enum StoreError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BatchError {
     /// The space is not held (any more).
-    #[error("the space is not held")]
+    #[error("the space is not hosted here")]
     NotHeld,
     /// The batch contradicts what is stored. Nothing of it was written.
-    #[error("the batch does not fit what is stored: {0}")]
+    #[error("the batch conflicts with the stored state: {0}")]
     DoesNotFit(String),
 }
 

@@ -147,7 +147,7 @@ pub(crate) fn by_place<T, K: Ord>(
         let place = usize::try_from(place).ok();
         let found = place.and_then(|place| found.get_mut(place));
         found
-            .ok_or_else(|| corrupt("a row is of nothing that was asked for"))?
+            .ok_or_else(|| corrupt("a query returned a row that was not requested"))?
             .push(row);
     }
     for found in &mut found {

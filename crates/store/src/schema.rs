@@ -31,7 +31,7 @@ pub(crate) fn error(error: MigrateError, failed: fn(sqlx::Error) -> StoreError) 
             "migration {version} was applied by an incompatible build (use that build, or restore into an empty database)"
         )),
         MigrateError::Dirty(version) => {
-            corrupt(&format!("migration {version} was applied in part"))
+            corrupt(&format!("migration {version} was only partially applied"))
         }
         other => unavailable(&format!("the migrations could not be run: {other}")),
     }

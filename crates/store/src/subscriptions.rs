@@ -234,16 +234,17 @@ impl Columns {
             invoice_at: invoice.map(|invoice| to_integer(invoice.at)),
             quota: subscription.quota.map(to_integer),
             carry: asks_by.map(|id| id.digest().to_vec()),
-            details: details.map_err(|_| corrupt("a subscription has no JSON"))?,
+            details: details.map_err(|_| corrupt("a subscription cannot be serialized as JSON"))?,
         })
     }
 
     pub(crate) fn read(self) -> Result<Subscription, StoreError> {
         let details: Details = serde_json::from_slice(&self.details)
-            .map_err(|_| corrupt("a subscription's details are none"))?;
+            .map_err(|_| corrupt("a subscription's details are malformed"))?;
         let carry = details.carry.zip(self.carry);
         let carry = carry.map(|((account, invite), space)| {
-            let account = Did::parse(&account).map_err(|_| corrupt("an account's DID is none"))?;
+            let account =
+                Did::parse(&account).map_err(|_| corrupt("an account DID is malformed"))?;
             let space: ContentId = crate::codec::id(&space)?;
             Ok::<_, StoreError>(Carry {
                 account,
@@ -306,9 +307,9 @@ pub(crate) fn page_start(last: Option<(u64, SubscriptionId)>) -> (i64, String) {
 
 /// A subscription's id as it was written.
 pub(crate) fn id(text: &str) -> Result<SubscriptionId, StoreError> {
-    SubscriptionId::parse(text).map_err(|_| corrupt("a subscription's id is none"))
+    SubscriptionId::parse(text).map_err(|_| corrupt("a subscription id is malformed"))
 }
 
 fn member(text: &str) -> Result<JsonText, StoreError> {
-    JsonText::parse(text).ok_or_else(|| corrupt("a subscription's member is no JSON"))
+    JsonText::parse(text).ok_or_else(|| corrupt("a subscription field is not valid JSON"))
 }

@@ -31,7 +31,7 @@ pub(crate) fn page_start(after: Option<&Suspended>) -> (i16, String) {
 
 /// Whom a row names.
 pub(crate) fn read((kind, name): (i16, String)) -> Result<Suspended, StoreError> {
-    let none = || corrupt("somebody suspended is nobody");
+    let none = || corrupt("a suspension entry is malformed");
     Ok(match kind {
         ACCOUNT => Suspended::Account(did(&name)?),
         SPACE => Suspended::Space(ContentId::parse(&name).map_err(|_| none())?),

@@ -461,7 +461,7 @@ fn entries_are_in_the_data_folder_unless_one_setting_names_a_database() {
     let loaded = load_all(&[&named], &[]).unwrap();
     let missing = loaded.config.postgres().unwrap_err().to_string();
     assert!(
-        missing.starts_with("the file that `store.url-file` names"),
+        missing.starts_with("cannot read `store.url-file`"),
         "{missing}"
     );
     std::fs::write(&file, "postgres://holdfast:secret@db.example/holdfast\n").unwrap();

@@ -35,7 +35,7 @@ pub enum ControlError {
     )]
     Pending,
     /// A worker could not back up a space. It keeps retrying.
-    #[error("not everything could be written to the bucket; the workers' logs give the cause")]
+    #[error("the flush to the bucket is incomplete; see the workers' logs for the cause")]
     FlushFailed,
     /// A running restore may have listed the bucket before the imported segments arrived.
     #[error("the space is still being restored from the bucket: try again when that has finished")]

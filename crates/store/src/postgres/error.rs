@@ -19,7 +19,7 @@ pub(super) const TRANSACTION_POOLING: &str = "a connection pooler such as PgBoun
 pub(super) const NO_ANSWER: &str = "Postgres did not answer in time; check the server's load, its synchronous standbys and the network";
 const BAD_LOGIN: &str = "Postgres refused the login; check the user name and password";
 const NO_DATABASE: &str = "the Postgres database does not exist; create it or correct its name";
-const VALUE_REFUSED: &str = "Postgres refused a value of it";
+const VALUE_REFUSED: &str = "Postgres rejected a value in the batch";
 
 #[derive(Clone, Copy)]
 enum Kind {

@@ -50,7 +50,7 @@ fn lock_shard(shard: Shard) -> Result<String, StoreError> {
 
 /// A shard as Postgres has its number.
 pub(super) fn to_number(shard: Shard) -> Result<i32, StoreError> {
-    i32::try_from(shard.0).map_err(|_| corrupt("a shard's number is over 2^31 − 1"))
+    i32::try_from(shard.0).map_err(|_| corrupt("a shard number exceeds 2^31 - 1"))
 }
 
 /// Checks the lease and locks the spaces, in id order to avoid deadlocks. Returns no row if the
@@ -127,7 +127,7 @@ fn locked_space(row: &PgRow) -> Result<Option<(ContentId, LockedSpace)>, StoreEr
     let shard: i32 = row.try_get(2).map_err(failed)?;
     let locked = LockedSpace {
         space,
-        shard: u32::try_from(shard).map_err(|_| corrupt("a shard's number is below zero"))?,
+        shard: u32::try_from(shard).map_err(|_| corrupt("a shard number is negative"))?,
         carried: row.try_get(3).map_err(failed)?,
         last_version: row.try_get(4).map_err(failed)?,
         last_collection: row.try_get(5).map_err(failed)?,

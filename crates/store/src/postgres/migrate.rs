@@ -136,7 +136,7 @@ pub(super) async fn read_shards(connection: &mut PgConnection) -> Result<u32, St
         .fetch_one(connection)
         .await
         .map_err(failed)?;
-    u32::try_from(shards).map_err(|_| corrupt("the number of shards is below zero"))
+    u32::try_from(shards).map_err(|_| corrupt("the shard count is negative"))
 }
 
 /// The last migration of this program.

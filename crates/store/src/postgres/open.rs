@@ -22,9 +22,7 @@ pub enum OpenError {
     )]
     Url,
     /// The file with the connection string cannot be read.
-    #[error(
-        "the file that `store.url-file` names cannot be read: {0}; check its path and permissions"
-    )]
+    #[error("cannot read `store.url-file`: {0}; check its path and permissions")]
     UrlFile(std::io::Error),
     /// A connection parameter is unknown, unsupported or invalid.
     #[error("Postgres connection parameter `{name}` {problem}")]
@@ -42,7 +40,8 @@ pub enum OpenError {
     Rejected(String),
     /// Postgres runs with less than what is acknowledged rests on.
     #[error(
-        "Postgres' {setting} must be {wanted} for the host's login, and is {found}; change it in the settings of the server, database or role"
+        "the Postgres setting {setting} must be {wanted}, but is {found}; change it for the \
+         server, database or role"
     )]
     Setting {
         /// The parameter.
@@ -58,7 +57,10 @@ pub enum OpenError {
     )]
     InUse,
     /// The database was divided into another number of shards when it was first migrated.
-    #[error("the database is divided into {found} shards, and was to be divided into {asked}")]
+    #[error(
+        "the database has {found} shards, but {asked} were requested; the shard count cannot be \
+         changed after the first migration"
+    )]
     Shards {
         /// What was asked for.
         asked: u32,

@@ -103,7 +103,7 @@ pub(super) async fn open(
                 &mut dids,
             )?),
             VERSION => access.push(stored_version(row, 1)?),
-            _ => return Err(corrupt("a row is of no kind there is")),
+            _ => return Err(corrupt("a query returned an unknown row kind")),
         }
     }
     if let Takes::System { bytes, .. } = &mut terms.takes
@@ -228,7 +228,7 @@ fn take_found(rows: &[PgRow], found: &mut Found) -> Result<(), StoreError> {
             genesis: named,
             root: dids
                 .parse(row.try_get(5).map_err(failed)?)
-                .map_err(|_| corrupt("a DID is none"))?,
+                .map_err(|_| corrupt("a DID is malformed"))?,
             retain: row.try_get(6).map_err(failed)?,
             deleted: row.try_get(7).map_err(failed)?,
             whole: row.try_get(8).map_err(failed)?,

@@ -518,7 +518,7 @@ impl Store for SqliteStore {
         self.writer.close().await;
         // The folder is free from here on, even while somebody still holds the store.
         if let Some(Err(error)) = self.lock.as_deref().map(File::unlock) {
-            tracing::warn!(kind = %error.kind(), "the data folder's lock could not be given back before the process ends");
+            tracing::warn!(%error, "cannot unlock the data folder; the lock is released when the process exits");
         }
     }
 }

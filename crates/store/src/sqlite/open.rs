@@ -50,13 +50,13 @@ const SYNCHRONOUS_FULL: i64 = 2;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The folder can't be made, or its files can't be opened.
-    #[error("the data folder can't be used: {0}")]
+    #[error("cannot use the data folder: {0}; check its path and permissions")]
     Folder(ErrorKind),
     /// Another process has it, or this one has it twice.
-    #[error("the data folder is already open, in another process or in this one")]
+    #[error("the data folder is already in use; stop the other process or choose another folder")]
     InUse,
     /// SQLite did not take a setting that what is acknowledged rests on.
-    #[error("SQLite's {setting} must be {wanted} here, and is {found}")]
+    #[error("the SQLite setting {setting} must be {wanted}, but is {found}")]
     Setting {
         /// The pragma.
         setting: &'static str,

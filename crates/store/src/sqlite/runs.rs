@@ -119,7 +119,7 @@ fn number(text: &str) -> Result<i64, StoreError> {
 }
 
 fn not_listed() -> StoreError {
-    corrupt("a list is not of what was asked for")
+    corrupt("a query returned a malformed list")
 }
 
 /// A run's first item, count and sum, whether it is the first, and where the next begins.

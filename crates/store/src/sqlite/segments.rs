@@ -140,7 +140,7 @@ pub(super) async fn mark_writer_announced(
             .await
             .map_err(failed)?;
     if marked.rows_affected() == 0 {
-        return Err(corrupt("no such store writer was made for the space"));
+        return Err(corrupt("the space has no such store writer"));
     }
     transaction.commit().await.map_err(failed)
 }
@@ -179,7 +179,11 @@ pub(super) async fn record_segment(
     match recorded {
         // Told twice. Its versions may have changed since the first time.
         Some(name) if name == segment.name => return Ok(()),
-        Some(_) => return Err(corrupt("another segment is recorded under its counter")),
+        Some(_) => {
+            return Err(corrupt(
+                "a different segment is already recorded with the same counter",
+            ));
+        }
         None => {}
     }
     insert_segment(&mut transaction, space, segment).await?;

@@ -101,7 +101,7 @@ async fn a_folder_opens_once_at_a_time() {
     assert!(matches!(second, OpenError::InUse));
     assert_eq!(
         second.to_string(),
-        "the data folder is already open, in another process or in this one"
+        "the data folder is already in use; stop the other process or choose another folder"
     );
     store.close().await;
     drop(store);

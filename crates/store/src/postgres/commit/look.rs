@@ -201,7 +201,7 @@ pub(super) async fn look(
                 let version = **asked_at(&released, row)?;
                 known.released.insert(version, row.try_get(2)?);
             }
-            _ => return Err(decoding(corrupt("a row is of no kind there is"))),
+            _ => return Err(decoding(corrupt("a query returned an unknown row kind"))),
         }
     }
     Ok(known)
@@ -219,7 +219,7 @@ fn asked_at<'list, T>(list: &'list [T], row: &PgRow) -> Result<&'list T, sqlx::E
     let place: i64 = row.try_get(1)?;
     let place = usize::try_from(place - 1).ok();
     let found = place.and_then(|place| list.get(place));
-    found.ok_or_else(|| decoding(corrupt("a row is of nothing that was asked")))
+    found.ok_or_else(|| decoding(corrupt("a query returned a row that was not requested")))
 }
 
 fn number(row: &PgRow) -> Result<i32, sqlx::Error> {

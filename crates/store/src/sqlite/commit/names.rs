@@ -29,7 +29,7 @@ where
     K: std::borrow::Borrow<Q> + Hash + Eq,
 {
     let number = numbers.get(name).copied();
-    number.ok_or_else(|| corrupt("a name was given no number"))
+    number.ok_or_else(|| corrupt("a name has no assigned number"))
 }
 
 /// Name, number, `items`, `sum` and `shallow`.

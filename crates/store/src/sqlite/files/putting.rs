@@ -49,7 +49,7 @@ pub(in crate::sqlite) async fn to_fetch(
             continue;
         };
         let mut parts: Vec<u32> = serde_json::from_str(row.try_get(4).map_err(failed)?)
-            .map_err(|_| corrupt("the numbers of a file's parts are none"))?;
+            .map_err(|_| corrupt("a file's part list is malformed"))?;
         parts.sort_unstable();
         found.files.push(FileToFetch {
             named: named_file(id, row.try_get(2).map_err(failed)?)?,

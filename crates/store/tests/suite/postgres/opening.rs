@@ -54,7 +54,7 @@ async fn a_schema_older_or_newer_than_the_programs_is_refused_with_both_versions
     let empty = refused(&server).await;
     assert_eq!(
         empty.to_string(),
-        format!("the database's schema is at version 0, and this program's is version {SCHEMA}")
+        format!("the database schema is at version 0, but this release uses version {SCHEMA}")
     );
     migrate(&options(&server), None).await.unwrap();
     opened(&options(&server)).await.close().await;
@@ -146,7 +146,7 @@ async fn migrating_at_once_and_again_is_migrating_once() {
     let another = migrate(&options, Some(9)).await.err().unwrap();
     assert_eq!(
         another.to_string(),
-        "the database is divided into 8 shards, and was to be divided into 9"
+        "the database has 8 shards, but 9 were requested; the shard count cannot be changed after the first migration"
     );
     assert_eq!(opened(&options).await.shards(), 8);
 }
@@ -217,7 +217,7 @@ async fn a_server_that_risks_what_it_acknowledged_is_refused() {
     let careless = Server::with(&["fsync=off"]);
     assert_eq!(
         refused(&careless).await.to_string(),
-        "Postgres' fsync must be on for the host's login, and is off; change it in the settings of the server, database or role"
+        "the Postgres setting fsync must be on, but is off; change it for the server, database or role"
     );
 }
 
