@@ -209,7 +209,7 @@ async fn what_is_not_held_or_not_whole_is_refused_and_leaves_nothing() {
     let output = holdfast(&there, &["import", path]).await;
     let told = String::from_utf8(output.stderr).unwrap();
     assert!(
-        !output.status.success() && told.contains("not whole"),
+        !output.status.success() && told.contains("archive is incomplete"),
         "{told}"
     );
     assert_eq!(

@@ -350,7 +350,7 @@ impl Bucket {
     /// Saves a copy of an unreadable document that is about to be replaced.
     pub(crate) async fn quarantine(&self, key: &str) -> Result<(), BucketError> {
         let bytes = self.get(key, MAX_SEGMENT_BYTES).await?;
-        let bytes = bytes.ok_or(BucketError::BadDocument("expected at most 256 MiB"))?;
+        let bytes = bytes.ok_or(BucketError::BadDocument("larger than 256 MiB"))?;
         let copy = format!("{}/{}", keys::QUARANTINE, ContentId::of(&bytes));
         self.put(&copy, bytes).await?;
         tracing::warn!(

@@ -63,7 +63,7 @@ impl Carried {
         let constitution = json::read(&self.constitution, json::GREATEST_DEPTH);
         let constitution = constitution.ok().and_then(Value::into_object);
         let mut space = constitution.ok_or(BucketError::BadDocument(
-            "expected a constitution to be JSON",
+            "the constitution is not a JSON object",
         ))?;
         space.insert("id", self.space.to_string());
         Ok(space)
@@ -89,30 +89,30 @@ impl Carried {
         let document = json::read(bytes, json::GREATEST_DEPTH)
             .ok()
             .and_then(Value::into_object);
-        let mut document = document.ok_or(BucketError::BadDocument("expected a JSON object"))?;
+        let mut document = document.ok_or(BucketError::BadDocument("not a JSON object"))?;
         if document.get("v").and_then(Value::whole_number) != Some(DOCUMENT_FORMAT) {
-            return Err(BucketError::BadDocument("expected format 1"));
+            return Err(BucketError::BadDocument(
+                "unsupported format version; expected 1",
+            ));
         }
         let sum = document.remove(SUM);
         if sum.is_some_and(|sum| sum.as_str() != Some(&sum_of(&document))) {
-            return Err(BucketError::BadDocument(
-                "expected what its sum was made of",
-            ));
+            return Err(BucketError::BadDocument("checksum mismatch"));
         }
         let space = document.remove("space");
         let constitution = space.and_then(|space| Constitution::check(space).ok());
         let constitution =
-            constitution.ok_or(BucketError::BadDocument("expected a space and its id"))?;
+            constitution.ok_or(BucketError::BadDocument("`space` is missing or invalid"))?;
         if constitution.id() != *expected {
             return Err(BucketError::BadDocument(
-                "expected the space it is named after",
+                "the space id does not match the object key",
             ));
         }
         let read_key = match document.get("readKey") {
             None => None,
             Some(value) => {
                 let did = value.as_str().and_then(|text| Did::parse(text).ok());
-                Some(did.ok_or(BucketError::BadDocument("expected a DID for read key"))?)
+                Some(did.ok_or(BucketError::BadDocument("`readKey` is not a valid DID"))?)
             }
         };
         Ok(Self {
@@ -202,7 +202,7 @@ impl Bucket {
 
     async fn read_carried(&self, space: &ContentId) -> Result<Carried, BucketError> {
         let bytes = self.get(&keys::carried(space), MAX_DOCUMENT_BYTES).await?;
-        let bytes = bytes.ok_or(BucketError::BadDocument("expected at most 4 MiB"))?;
+        let bytes = bytes.ok_or(BucketError::BadDocument("larger than 4 MiB"))?;
         Carried::from_document(&bytes, space)
     }
 

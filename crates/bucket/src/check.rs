@@ -70,15 +70,15 @@ impl Check {
 impl std::fmt::Display for Check {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str(match self {
-            Self::Probe => "what each start tries: put, get, range, list, put in parts, delete",
-            Self::ReadAfterWrite => "an object is read as soon as it is written",
-            Self::Overwrite => "an object written again has the new bytes",
-            Self::Missing => "an object that isn't there is not found, and deleting it is no error",
-            Self::PercentSigns => "a key with percent signs comes back as it was written",
-            Self::Listing => "a listing of 1,001 objects is whole, and has nothing else",
-            Self::BulkDelete => "many objects are deleted together, and listed no more",
-            Self::LargeObject => "an object of 20 MiB is put in parts and read in ranges",
-            Self::NothingLeft => "nothing of this is left",
+            Self::Probe => "start-up probe: put, get, ranged get, list, multipart upload, delete",
+            Self::ReadAfterWrite => "a new object is readable immediately",
+            Self::Overwrite => "an overwritten object returns the new content",
+            Self::Missing => "reading a missing object returns not found, and deleting it succeeds",
+            Self::PercentSigns => "percent signs in keys are preserved",
+            Self::Listing => "a listing of 1,001 objects is complete and limited to its prefix",
+            Self::BulkDelete => "bulk delete removes objects from the listing",
+            Self::LargeObject => "multipart upload and ranged reads of a 20 MiB object",
+            Self::NothingLeft => "all test objects are removed",
         })
     }
 }
@@ -101,7 +101,7 @@ pub enum CheckError {
         got: String,
     },
     /// The system gave no random bytes.
-    #[error("the system gave no random bytes: {0}")]
+    #[error("the system's random number generator failed: {0}")]
     Randomness(#[from] getrandom::Error),
 }
 
@@ -182,7 +182,11 @@ impl Trial<'_> {
     async fn expect_small(&self, key: &str, expected: &[u8]) -> Result<(), CheckError> {
         let bytes = self.bucket.get(key, SMALL_BYTES).await?;
         let is_so = bytes.as_deref() == Some(expected);
-        expect(is_so, "the bytes that were written last", "others")
+        expect(
+            is_so,
+            "the most recently written content",
+            "different content",
+        )
     }
 
     async fn listed(&self, key: &str) -> Result<Vec<Path>, CheckError> {
@@ -214,7 +218,7 @@ impl Trial<'_> {
         match self.bucket.get(&key, SMALL_BYTES).await {
             Err(BucketError::NotFound) => {}
             Err(error) => return Err(error.into()),
-            Ok(_) => return expect(false, "no object", "one"),
+            Ok(_) => return expect(false, "not found", "an object"),
         }
         Ok(self.bucket.delete(&key).await?)
     }
@@ -227,7 +231,7 @@ impl Trial<'_> {
         let listed = self.listed(&folder).await?;
         let names: Vec<&str> = listed.iter().filter_map(Path::filename).collect();
         let is_so = names == [PERCENT_SIGNS];
-        expect(is_so, "one key as it was written", names.join(", "))?;
+        expect(is_so, "the key exactly as written", names.join(", "))?;
         Ok(self.bucket.delete(&key).await?)
     }
 
@@ -247,7 +251,7 @@ impl Trial<'_> {
         let mut listed = self.listed(&self.key("many")).await?;
         listed.sort();
         let is_so = listed == self.many_paths();
-        expect(is_so, "the 1,001 that were written", listed.len())
+        expect(is_so, "the 1,001 objects written", listed.len())
     }
 
     fn many_paths(&self) -> Vec<Path> {
@@ -280,8 +284,8 @@ impl Trial<'_> {
         let whole = self.bucket.get(&key, LARGE_BYTES as u64).await?;
         expect(
             whole.is_some_and(|read| read == content),
-            "all of it",
-            "other bytes",
+            "the uploaded content",
+            "different content",
         )?;
         // Within a part, across the border of two, and to the end.
         for range in [
@@ -292,7 +296,7 @@ impl Trial<'_> {
             let asked = range.start as u64..range.end as u64;
             let read = self.call(&path, store.get_range(&path, asked)).await?;
             let is_so = content.get(range) == Some(&*read);
-            expect(is_so, "the range that was asked for", "other bytes")?;
+            expect(is_so, "the requested range", "different content")?;
         }
         let last = GetOptions::new().with_range(Some(GetRange::Offset(LARGE_BYTES as u64 - 10)));
         let read = async { store.get_opts(&path, last).await?.bytes().await };

@@ -327,7 +327,7 @@ async fn rewrite(
     }
     if !missing.is_empty() {
         // What is in the bucket may be all there is of them.
-        let why = "versions of a recorded segment are not in the store";
+        let why = "versions in a recorded segment are missing";
         return Err(StoreError::Corrupt(why.to_owned()).into());
     }
     let mut new = Vec::with_capacity(packed.len());

@@ -6,27 +6,29 @@ use object_store::path::Path;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BucketError {
     /// The prefix can't come before keys.
-    #[error("expected a bucket prefix of parts separated by single `/`, none of them `.` or `..`")]
+    #[error(
+        "invalid bucket prefix: segments must be separated by a single `/` and must not be `.` or `..`"
+    )]
     Prefix,
     /// There is no such object.
-    #[error("the bucket has no such object")]
+    #[error("the object was not found in the bucket")]
     NotFound,
     /// The bucket refuses the host.
-    #[error("the bucket denies access: {0}")]
+    #[error("the bucket denied access: {0}")]
     Denied(String),
     /// The bucket did not answer, or not as it should. Worth trying again.
     #[error("the bucket is unavailable: {0}")]
     Unavailable(String),
     /// There is no such upload of a file any more, or not all of the parts named: it is to be
     /// begun anew.
-    #[error("the bucket has no such upload of a file, or not all of its parts")]
+    #[error("the multipart upload no longer exists in the bucket, or parts are missing")]
     NoUpload,
     /// A segment's bytes are not those its name was made of, or more than a segment
     /// has: half written or damaged (05 §16.4).
-    #[error("a segment in the bucket is not what its name says")]
+    #[error("a segment in the bucket is corrupt: its content does not match its name")]
     BadSegment,
     /// A document of the host's is not one.
-    #[error("a document in the bucket is not what it should be: {0}")]
+    #[error("invalid document in the bucket: {0}")]
     BadDocument(&'static str),
     /// The database could not record the checkpoint that precedes a change. Worth retrying.
     #[error("the bucket was not changed because {0}")]

@@ -32,9 +32,9 @@ impl std::fmt::Display for ProbeStep {
         formatter.write_str(match self {
             Self::Put => "put",
             Self::Get => "get",
-            Self::Range => "range",
+            Self::Range => "ranged get",
             Self::List => "list",
-            Self::Multipart => "put, in parts,",
+            Self::Multipart => "multipart upload",
             Self::Delete => "delete",
         })
     }
@@ -42,7 +42,7 @@ impl std::fmt::Display for ProbeStep {
 
 /// What the bucket can't do, and what it said.
 #[derive(Debug, thiserror::Error)]
-#[error("the bucket failed to {step} an object of its own: {reason}")]
+#[error("the bucket probe failed at {step}: {reason}")]
 pub struct ProbeError {
     /// The first thing that failed.
     pub step: ProbeStep,
@@ -85,7 +85,7 @@ impl Bucket {
         match store.head(&path).await {
             Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(refused(ProbeStep::Delete, error)),
-            Ok(_) => Err(failed(ProbeStep::Delete, "the object is still there")),
+            Ok(_) => Err(failed(ProbeStep::Delete, "the object still exists")),
         }
     }
 
@@ -102,7 +102,7 @@ impl Bucket {
         if bytes != CONTENT {
             return Err(failed(
                 ProbeStep::Get,
-                "other bytes came back than were put",
+                "the content read differs from the content written",
             ));
         }
 
@@ -111,7 +111,7 @@ impl Bucket {
         if CONTENT.get(PART.start as usize..PART.end as usize) != Some(&*part) {
             return Err(failed(
                 ProbeStep::Range,
-                "another part came back than was asked for",
+                "the response does not match the requested range",
             ));
         }
 
@@ -136,7 +136,10 @@ impl Bucket {
         let read = async { store.get(path).await?.bytes().await };
         let bytes = read.await.map_err(|error| refused(step, error))?;
         if bytes != IN_PARTS {
-            return Err(failed(step, "other bytes came back than were put"));
+            return Err(failed(
+                step,
+                "the content read differs from the content written",
+            ));
         }
         Ok(())
     }

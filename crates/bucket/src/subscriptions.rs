@@ -26,8 +26,9 @@ const MAX_SUBSCRIPTION_BYTES: u64 = 4 * 1024 * 1024;
 /// Documents read concurrently during a listing.
 const CONCURRENT_READS: usize = 16;
 
-const UNREADABLE: BucketError =
-    BucketError::BadDocument("expected a subscription that this host sealed");
+const UNREADABLE: BucketError = BucketError::BadDocument(
+    "the subscription backup is corrupt or was encrypted with a different host key",
+);
 
 /// The latest state of a subscription in the bucket.
 #[derive(Clone, Debug, PartialEq)]
@@ -96,7 +97,8 @@ pub async fn document_subscription(
         _ => {}
     }
     let document = document::write(subscription, Some((secret, nonce)));
-    let document = document.map_err(|_| BucketError::BadDocument("expected less to seal"))?;
+    let document = document
+        .map_err(|_| BucketError::BadDocument("the subscription is too large to encrypt"))?;
     history.append(entry, document.into()).await?;
     store.mark_documented(&id, revision).await?;
     Ok(true)

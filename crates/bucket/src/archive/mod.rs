@@ -33,10 +33,10 @@ const END_FORMAT: u64 = 1;
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
     /// The file can't be read or written, or is no tar.
-    #[error("the archive can't be read or written: {0}")]
+    #[error("archive I/O failed: {0}")]
     Io(#[from] std::io::Error),
     /// Something in it isn't as in an archive of spaces.
-    #[error("in the archive, {place} of its entries: expected {expected}")]
+    #[error("invalid archive entry {place}: expected {expected}")]
     Entry {
         /// Its place in the archive, from 1.
         place: u64,
@@ -44,7 +44,7 @@ pub enum ArchiveError {
         expected: &'static str,
     },
     /// The end is missing, or part of what it lists.
-    #[error("the archive is not whole: expected `export.json` to list what is in it, got {0}")]
+    #[error("the archive is incomplete: {0}; copy or export it again")]
     NotWhole(&'static str),
     /// The database failed.
     #[error(transparent)]

@@ -95,7 +95,7 @@ impl<R: Read + Seek> Archive<R> {
                     let value = document(&mut entry, place)?;
                     let constitution = Constitution::check(value).ok();
                     let constitution = constitution.filter(|it| it.id() == space);
-                    let expected = "the constitution of the space it is named after";
+                    let expected = "a constitution that matches the space id in its path";
                     let constitution =
                         constitution.ok_or(ArchiveError::Entry { place, expected })?;
                     constitutions.insert(space, constitution);
@@ -109,14 +109,18 @@ impl<R: Read + Seek> Archive<R> {
                 Some(Place::ChunkList(..) | Place::OfItsHost) | None => {}
             }
         }
-        let end = end.ok_or(ArchiveError::NotWhole("none: it was cut short"))?;
+        let end = end.ok_or(ArchiveError::NotWhole(
+            "`export.json` is missing, so it is probably truncated",
+        ))?;
         let found = constitutions.keys().map(|space| {
             let count = counts.get(space).copied();
             (*space, count.unwrap_or_default())
         });
         let is_all_named = counts.keys().all(|it| constitutions.contains_key(it));
         if !is_all_named || end != found.collect() {
-            return Err(ArchiveError::NotWhole("something else"));
+            return Err(ArchiveError::NotWhole(
+                "its contents do not match `export.json`",
+            ));
         }
         let spaces = constitutions.into_iter().map(|(space, constitution)| {
             let counts = end.get(&space).copied().unwrap_or_default();
@@ -173,7 +177,7 @@ impl<R: Read + Seek> Archive<R> {
                         file,
                     };
                     let Some(taken) = taken.get_mut(&space) else {
-                        return Err(ArchiveError::NotWhole("something else"));
+                        return Err(ArchiveError::NotWhole("it changed during the import"));
                     };
                     match put_file(bucket, &to, &std::mem::take(&mut list), &mut entry).await? {
                         true => taken.files += 1,
@@ -185,7 +189,7 @@ impl<R: Read + Seek> Archive<R> {
             };
             if !self.spaces.contains_key(&id) {
                 // The file changed since it was looked through.
-                return Err(ArchiveError::NotWhole("something else"));
+                return Err(ArchiveError::NotWhole("it changed during the import"));
             }
             let read = segment(&mut entry, place, &name)?;
             let taken = taken.entry(id).or_default();
@@ -206,9 +210,9 @@ fn place_of(entry: &Entry<'_, impl Read>, place: u64) -> Result<Option<Place>, A
         EntryType::Directory => return Ok(None),
         EntryType::Regular => match Place::of(&entry.path_bytes()) {
             Some(found) => return Ok(Some(found)),
-            None => "a file of a space's or a host's in a bucket, by its path",
+            None => "a path that follows the bucket layout",
         },
-        _ => "a file or a folder, without extensions (`tar --format=ustar`)",
+        _ => "a regular file or directory without tar extensions (`tar --format=ustar`)",
     };
     Err(ArchiveError::Entry { place, expected })
 }
@@ -229,7 +233,7 @@ fn bytes_of(
     entry.take(most).read_to_end(&mut bytes)?;
     match bytes.len() as u64 == size {
         true => Ok(bytes),
-        false => Err(ArchiveError::NotWhole("none: it was cut short")),
+        false => Err(ArchiveError::NotWhole("an entry is truncated")),
     }
 }
 
@@ -243,7 +247,7 @@ fn segment(
     if name.is_of(&bytes) {
         return Ok(bytes);
     }
-    let expected = "a segment with the bytes its name vouches for";
+    let expected = "a segment that matches the hash in its name";
     Err(ArchiveError::Entry { place, expected })
 }
 
@@ -274,7 +278,7 @@ fn read_end(end: Value, place: u64) -> Result<BTreeMap<ContentId, Counts>, Archi
         });
         spaces.collect()
     };
-    let expected = "a list of the archive's spaces, in format 1";
+    let expected = "a list of the archive's spaces in format 1";
     read().ok_or(ArchiveError::Entry { place, expected })
 }
 

@@ -68,7 +68,9 @@ impl Bucket {
                 let bytes = bytes.map_err(move |error| BucketError::of(error, &path));
                 return Ok(Some(bytes.boxed()));
             }
-            Ok(_) => BucketError::Unavailable("it gave another part than was asked for".into()),
+            Ok(_) => {
+                BucketError::Unavailable("the response does not match the requested range".into())
+            }
             Err(error) => BucketError::of(error, &path),
         };
         // Each vendor refuses in words of its own what is beyond an object's end.

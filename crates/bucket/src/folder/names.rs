@@ -13,16 +13,16 @@ pub(super) const MAX_PARTS: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// There is nothing to name a file by.
-    #[error("expected a key of at least one part, got an empty one")]
+    #[error("the key is empty")]
     Empty,
     /// A part would name no file in its directory, or one elsewhere (05 §14.4).
-    #[error("a part of the key is empty, `.` or `..`, or holds `/`, `\\` or NUL")]
+    #[error("a key segment is empty, `.` or `..`, or contains `/`, `\\` or NUL")]
     Unsafe,
     /// Names ending so are ignored by every reader (05 §14.3).
-    #[error("a part of the key ends in `.tmp`, as only unfinished files may")]
+    #[error("a key segment ends in `.tmp`, which is reserved for temporary files")]
     Unfinished,
     /// The directories would lie too deep.
-    #[error("expected a key of at most {MAX_PARTS} parts, got more")]
+    #[error("the key has more than {MAX_PARTS} segments")]
     TooDeep,
 }
 

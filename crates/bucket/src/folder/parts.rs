@@ -59,7 +59,7 @@ impl MultipartStore for FolderStore {
         blocking(key, move || {
             let length = bytes.content_length() as u64;
             if length > FILE_PART {
-                return Err(io::Error::other("a part is longer than parts are"));
+                return Err(io::Error::other("the part exceeds the maximum part size"));
             }
             let uploads = uploads(&folder.root)?;
             let file = uploads.open_file_to_write(&file_name(&id)?)?;
@@ -201,7 +201,8 @@ fn size_of(parts: &[PartId]) -> io::Result<u64> {
         let is_last = index + 1 == parts.len();
         let fits = |length: &u64| *length == FILE_PART || (is_last && *length < FILE_PART);
         let length = length.filter(fits);
-        size += length.ok_or_else(|| io::Error::other("a part but the last is too short"))?;
+        size +=
+            length.ok_or_else(|| io::Error::other("a part other than the last is too short"))?;
     }
     Ok(size)
 }

@@ -26,10 +26,7 @@ pub struct BucketAddress {
 
 /// What was given names no bucket. Doesn't quote it: there may be a password in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "expected s3://bucket, gs://bucket or az://container, a prefix behind it if wanted, \
-     and nothing else in it"
-)]
+#[error("expected s3://bucket, gs://bucket or az://container, optionally followed by /prefix")]
 pub struct AddressError;
 
 impl FromStr for BucketAddress {
@@ -64,7 +61,9 @@ pub struct Endpoint(String);
 
 /// What was given is no server's address. Doesn't quote it, as [`AddressError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected https://host or http://host, a port and a path behind it if needed, no login")]
+#[error(
+    "expected https://host or http://host with an optional port and path, and without credentials"
+)]
 pub struct EndpointError;
 
 impl FromStr for Endpoint {

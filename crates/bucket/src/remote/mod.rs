@@ -64,16 +64,16 @@ pub enum Addressing {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// There is no certificate in what was given as some.
-    #[error("expected certificates in PEM, got none or some that can't be read")]
+    #[error("expected one or more valid PEM certificates")]
     Certificates,
     /// The service account's key is none.
-    #[error("expected a service account's key to be the JSON file that Google made of it")]
+    #[error("the service account key must be a JSON key file issued by Google Cloud")]
     ServiceAccount,
     /// The S3 access key id cannot be sent in a header.
-    #[error("expected the access key id to be one word of printable ASCII")]
+    #[error("the access key id must be printable ASCII without spaces")]
     KeyId,
     /// The access key is none.
-    #[error("expected an access key of Azure to be in base64")]
+    #[error("the Azure access key must be base64")]
     AccessKey,
     /// The prefix can't come before keys.
     #[error(transparent)]

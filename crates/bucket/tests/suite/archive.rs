@@ -348,7 +348,7 @@ async fn what_is_no_archive_of_spaces_is_refused_with_what_was_expected() {
     for path in odd {
         let told = refused(&with_file(path, b"", &[]));
         assert!(
-            told.contains("1 of its entries") && told.contains("by its path"),
+            told.contains("entry 1:") && told.contains("bucket layout"),
             "{told}"
         );
         assert!(!told.contains("passwd"), "{told}");
@@ -369,7 +369,7 @@ async fn what_is_no_archive_of_spaces_is_refused_with_what_was_expected() {
             tar.append(&header, &b""[..]).unwrap();
         });
         let told = refused(&tar);
-        assert!(told.contains("without extensions"), "{kind:?}: {told}");
+        assert!(told.contains("without tar extensions"), "{kind:?}: {told}");
     }
     let mut huge = Header::new_ustar();
     huge.set_path(format!("{id}/{writer}/000001-0011223344556677.seg"))
@@ -387,11 +387,11 @@ async fn what_is_no_archive_of_spaces_is_refused_with_what_was_expected() {
     let last = segment.len() - 9;
     segment[last] ^= 1;
     let told = refused(&with_file(&path, &segment, &[(id, 1)]));
-    assert!(told.contains("its name vouches for"), "{told}");
+    assert!(told.contains("the hash in its name"), "{told}");
     segment[last] ^= 1;
     let told = refused(&with_file(&path, &segment, &[(id, 1)]));
     assert!(
-        told.contains("not whole"),
+        told.contains("incomplete"),
         "there is no constitution: {told}"
     );
 

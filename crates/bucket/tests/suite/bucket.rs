@@ -381,7 +381,7 @@ async fn a_probe_says_what_failed_in_the_vendors_own_words() {
     assert!(
         error
             .to_string()
-            .starts_with("the bucket failed to put an object of its own: "),
+            .starts_with("the bucket probe failed at put: "),
         "{error}"
     );
 }

@@ -69,10 +69,10 @@ async fn what_fails_is_told_in_the_vendors_words_and_the_rest_is_still_tried() {
     let config = on_server(&server, READER);
     let (is_good, told) = check(&config, false).await;
     assert!(!is_good, "{told}");
-    assert!(told.starts_with("FAILED  what each start tries"), "{told}");
+    assert!(told.starts_with("FAILED  start-up probe"), "{told}");
     assert!(told.contains("AccessDenied: Access Denied"), "{told}");
     assert!(
-        told.ends_with("passed  nothing of this is left\n"),
+        told.ends_with("passed  all test objects are removed\n"),
         "{told}"
     );
     let (_, told) = check(&config, true).await;
