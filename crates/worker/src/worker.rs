@@ -34,7 +34,7 @@ const ROUTER_TIMEOUT: Duration = Duration::from_secs(5);
 pub enum StartError {
     #[error("the worker could not register in the database: {0}")]
     Store(#[from] StoreError),
-    #[error("the threads that check signatures and parse messages could not be started: {0}")]
+    #[error("cannot start the verification threads: {0}")]
     Threads(#[from] std::io::Error),
 }
 

@@ -207,7 +207,7 @@ impl Router {
     fn reap(&mut self, ended: Result<EndedTask, tokio::task::JoinError>) {
         let Ok((space, inputs)) = ended else {
             // The closed channel closes its connections. The next peer reopens the space.
-            tracing::error!("a space's task failed; its peers will dial again");
+            tracing::error!("a space's task failed; its peers will reconnect");
             self.spaces.retain(|_, task| !task.is_closed());
             return;
         };

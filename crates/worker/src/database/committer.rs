@@ -224,7 +224,7 @@ fn failure_of_batch(error: BatchError) -> StoreFailure {
     match error {
         BatchError::NotHeld => StoreFailure::Lost,
         BatchError::DoesNotFit(what) => {
-            tracing::error!(what, "a batch conflicts with the stored state");
+            tracing::error!(cause = what, "a batch conflicts with the stored state");
             StoreFailure::DoesNotFit
         }
     }

@@ -24,7 +24,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The error of an operation that the worker stopped waiting for.
 pub(crate) fn timed_out() -> StoreError {
     StoreError::Unavailable(
-        "it did not answer in time; check its load, its locks and the network".to_owned(),
+        "a request timed out; check its load, its locks and the network".to_owned(),
     )
 }
 
@@ -179,7 +179,7 @@ impl StoreMonitor {
             let since = *outage.healthy_since.get_or_insert_with(Instant::now);
             if since.elapsed() >= SETTLE {
                 let seconds = (since - outage.began).as_secs_f64();
-                tracing::info!(seconds, "the database has recovered");
+                tracing::info!(outage_seconds = seconds, "the database has recovered");
                 *guard = None;
             }
         }

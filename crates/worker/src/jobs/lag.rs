@@ -66,7 +66,7 @@ async fn report((shared, lags): (Arc<Shared>, Arc<Mutex<[Lag; 2]>>)) -> Result<(
     let now = Instant::now();
     match to_write.observe(now, found.map(|behind| behind.to_write)) {
         Some(Alert::Late(behind)) => tracing::error!(
-            seconds = behind.as_secs(),
+            lag_seconds = behind.as_secs(),
             "backups are overdue: some commits exist only in the database; check the bucket"
         ),
         Some(Alert::CaughtUp) => tracing::info!("backups have caught up"),
@@ -74,7 +74,7 @@ async fn report((shared, lags): (Arc<Shared>, Arc<Mutex<[Lag; 2]>>)) -> Result<(
     }
     match to_rewrite.observe(now, found.map(|behind| behind.to_rewrite)) {
         Some(Alert::Late(behind)) => tracing::error!(
-            seconds = behind.as_secs(),
+            lag_seconds = behind.as_secs(),
             "compaction is overdue: the bucket may still contain deleted bodies"
         ),
         Some(Alert::CaughtUp) => tracing::info!("compaction has caught up"),

@@ -96,7 +96,7 @@ impl LeaseTable {
         if paused > 0 {
             tracing::warn!(
                 leases = paused,
-                "leases could not be renewed in time: nothing is stored until they are"
+                "leases could not be renewed in time; writes are paused until they are renewed"
             );
         }
     }

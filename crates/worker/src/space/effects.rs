@@ -58,7 +58,7 @@ impl SpaceTask {
                     let outcomes = verify(&shared.pool, check, from, versions, micros);
                     let outcomes = outcomes.await;
                     let outcomes = outcomes.unwrap_or_else(|| {
-                        tracing::error!(count, "versions could not be checked and are dropped");
+                        tracing::error!(count, "a verification task failed; dropping its versions");
                         Outcomes::default()
                     });
                     let Outcomes { of_versions, notes } = outcomes;
