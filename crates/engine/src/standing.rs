@@ -74,7 +74,7 @@ pub(crate) enum Standing {
 
 /// What a stored access version is that no host can have stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a stored access version does not read as one that was taken in")]
+#[error("a stored access version is corrupt")]
 pub struct CorruptAccess;
 
 /// Who may write what in a space, as far as its history is known here.
