@@ -39,7 +39,7 @@ where
         Ok(route) => serve_admitted(peer, route).await,
         Err(end) => *end,
     };
-    tracing::debug!(?end, "closing a socket");
+    tracing::debug!(reason = ?end, "closing a socket");
     let _gauge = peer.shared.metrics.socket_in("closing");
     // Memory pressure can evict the socket before its output is written.
     let mailbox = Arc::clone(&peer.permit.mailbox);

@@ -100,7 +100,9 @@ async fn health(State(shared): State<Arc<Shared>>) -> Response<Body> {
 }
 
 async fn upgrade_required() -> Response<Body> {
-    let mut response = Response::new(Body::from("This is reached by WebSocket, at /peer.\n"));
+    let mut response = Response::new(Body::from(
+        "This endpoint requires a WebSocket connection to /peer.\n",
+    ));
     *response.status_mut() = StatusCode::UPGRADE_REQUIRED;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));

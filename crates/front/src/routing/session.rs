@@ -131,7 +131,7 @@ fn deliver(mailbox: &Mailbox, message: ToFront) {
     match message {
         ToFront::Send { bytes, .. } | ToFront::SendPriority { bytes, .. } => {
             if !mailbox.send(bytes, has_priority) {
-                tracing::error!("the worker sent more than a connection's window");
+                tracing::error!("a worker exceeded a connection's flow-control window");
                 mailbox.close(CloseCommand::Immediate(Close::InternalError.code()));
             }
         }

@@ -36,13 +36,13 @@ pub(crate) enum Incoming {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
     /// A violation of RFC 6455, including reserved bits and unmasked frames.
-    #[error("broken framing")]
+    #[error("invalid WebSocket frame")]
     Protocol,
     /// Text, or a close's reason, that isn't UTF-8.
-    #[error("text that is not UTF-8")]
+    #[error("text message is not valid UTF-8")]
     NotUtf8,
     /// A message over the limit.
-    #[error("a message over the size limit")]
+    #[error("message exceeds the size limit")]
     TooBig,
 }
 
