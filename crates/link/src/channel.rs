@@ -19,7 +19,7 @@ pub struct LinkDown;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TrySendError<M> {
     /// The link has no capacity at the moment.
-    #[error("the link is full")]
+    #[error("the link's queue is full")]
     Full(M),
     /// The link is down.
     #[error("the link is down")]
