@@ -51,15 +51,13 @@ pub struct InvitedSpace {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum AttachRefusal {
     /// The request doesn't say what it must.
-    #[error(
-        "expected an account, a P-256 did:key, and an invite of at most {MAX_INVITE} characters"
-    )]
+    #[error("expected `account` (a P-256 did:key) and `invite` (at most {MAX_INVITE} characters)")]
     Body,
     /// The account isn't one of those the host carries spaces for.
-    #[error("this host carries spaces for other accounts only")]
+    #[error("the account is not on this host's allowlist")]
     NotNamed,
     /// There is no subscription, or it lapsed.
-    #[error("the subscription isn't paid")]
+    #[error("the subscription is not paid")]
     NotPaid,
     /// The invite is none to a carry space of the account.
     #[error(transparent)]
@@ -70,22 +68,22 @@ pub enum AttachRefusal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NoCarryInvite {
     /// Nobody could join with it, or it is a short link.
-    #[error("the invite is no good: {0}")]
+    #[error("invalid invite: {0}")]
     Invite(#[from] InviteRefusal),
     /// It is to a role.
-    #[error("expected a view-only invite")]
+    #[error("the invite must be view-only")]
     Role,
     /// Another account speaks in it.
-    #[error("expected an invite by the account itself")]
+    #[error("the invite must be issued by the account itself")]
     AnotherAccount,
     /// The space is public.
-    #[error("expected an invite to a private space")]
+    #[error("the invite must be for a private space")]
     Public,
     /// The space has other founders.
-    #[error("expected an invite to a space whose only founder is the account")]
+    #[error("the invite must be for a space whose only founder is the account")]
     Founders,
     /// It doesn't come with the space's key.
-    #[error("expected an invite with the space's key")]
+    #[error("the invite must include the space's key")]
     NoKey,
 }
 

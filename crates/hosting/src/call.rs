@@ -41,10 +41,10 @@ pub enum SpaceCall {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NoCall {
     /// No call has this path.
-    #[error("there is nothing here")]
+    #[error("not found")]
     Path,
     /// Those with this path have other methods.
-    #[error("this can't be asked for in this way")]
+    #[error("method not allowed")]
     Method,
 }
 

@@ -41,19 +41,19 @@ pub enum Entry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NoEntry {
     /// It is of another space.
-    #[error("expected a version of the carry space")]
+    #[error("the version does not belong to the carry space")]
     Space,
     /// It is not in `sys.pass`.
-    #[error("expected a pass")]
+    #[error("the record is not a pass")]
     Collection,
     /// It is deleted.
     #[error("the record is deleted")]
     Deleted,
     /// Another account wrote it, or a key that may not speak for the account as a whole.
-    #[error("expected a version by the account itself")]
+    #[error("the version must be written by the account itself")]
     Author,
     /// It is sealed with another key, or not as it should be.
-    #[error("the body doesn't open")]
+    #[error("the body cannot be decrypted")]
     Sealed,
     /// What is where a carry space is closed doesn't close it.
     #[error("expected `v` 1 or 2 and `closed` true")]

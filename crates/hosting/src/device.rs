@@ -28,7 +28,7 @@ pub struct DescribedHost {
 
 /// A text describes no host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("expected a description of format {HOST_FORMAT} with the DID of a host")]
+#[error("invalid host description: expected format {HOST_FORMAT} and the host's DID")]
 pub struct NoDescription;
 
 impl DescribedHost {

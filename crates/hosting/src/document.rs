@@ -31,13 +31,13 @@ pub enum NoSubscription {
     #[error("expected a JSON object")]
     Json,
     /// A member is missing or isn't what it should be.
-    #[error("expected a good `{0}`")]
+    #[error("`{0}` is missing or invalid")]
     Member(&'static str),
     /// It is of another subscription than its name says.
-    #[error("expected the document of the subscription that its name names")]
+    #[error("the subscription id does not match the document's name")]
     Name,
     /// What is sealed in it doesn't open.
-    #[error("what is sealed in it doesn't open with this host key")]
+    #[error("the document cannot be decrypted with this host key")]
     Sealed,
 }
 

@@ -34,16 +34,16 @@ pub struct Handed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum PassNotTaken {
     /// The host carries spaces for accounts alone.
-    #[error("this host carries spaces for named accounts only")]
+    #[error("this host only carries spaces for accounts on its allowlist")]
     NamedAccounts,
     /// There is no subscription, or it lapsed.
-    #[error("the space's own subscription isn't paid")]
+    #[error("the space's own subscription is not paid")]
     NotPaid,
     /// The pass doesn't open.
-    #[error("the pass is no good: {0}")]
+    #[error("invalid pass: {0}")]
     Pass(#[from] PassRefusal),
     /// It is for another space.
-    #[error("expected a pass for the space that is asked about")]
+    #[error("the pass is for a different space than the request")]
     AnotherSpace,
 }
 

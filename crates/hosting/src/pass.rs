@@ -27,22 +27,22 @@ pub struct Pass {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum PassRefusal {
     /// It is of another version.
-    #[error("expected a pass of version 1 or 2")]
+    #[error("unsupported pass version; expected 1 or 2")]
     Version,
     /// Its space is no good, or can't be judged.
     #[error(transparent)]
     Space(#[from] ConstitutionError),
     /// Its read seed is malformed.
-    #[error("expected `read` to be base64url of 32 bytes")]
+    #[error("`read` must be 32 bytes in base64url")]
     ReadSeed,
     /// The seed is that of another key.
-    #[error("expected the read key to be the space's first, or the one the pass names")]
+    #[error("the read key must be the space's first read key or the one named in the pass")]
     ReadKey,
     /// It is at another record key than its space's.
-    #[error("expected the pass at the key derived from its space")]
+    #[error("the pass's record key must be derived from its space id")]
     Key,
     /// It names the carry space it is in.
-    #[error("expected a pass for another space than the carry space")]
+    #[error("a pass must not refer to its own carry space")]
     Itself,
 }
 

@@ -33,7 +33,7 @@ pub struct Policy {
 
 /// Anybody could have anything carried for nothing (08 §17.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("a free host that others can reach must be limited to named accounts")]
+#[error("a free host that is reachable from other machines requires an account allowlist")]
 pub struct OpenToAll;
 
 impl Policy {

@@ -52,13 +52,16 @@ pub enum NotSigned {
     #[error("expected Authorization: {REQUEST_SCHEME} did=…, at=…, sig=…")]
     Malformed,
     /// It was signed too long ago, or the clocks differ.
-    #[error("expected a time within {REQUEST_WINDOW_SECONDS} s of the host's")]
+    #[error(
+        "the signature's timestamp must be within {REQUEST_WINDOW_SECONDS} s of the host's time; \
+         check the device's clock"
+    )]
     Stale,
     /// Another key than that of the path signed.
-    #[error("expected the key of the subscription that is asked about")]
+    #[error("the request must be signed with the subscription's key")]
     AnotherKey,
     /// The signature isn't the key's over this request.
-    #[error("the signature doesn't verify")]
+    #[error("invalid signature")]
     BadSignature,
 }
 

@@ -75,16 +75,16 @@ pub struct SignedStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum StatusRefusal {
     /// The host didn't sign it.
-    #[error("the signature isn't the host's")]
+    #[error("the host's signature on the status is invalid")]
     Signature,
     /// It isn't written as a status is.
-    #[error("expected a status")]
+    #[error("the status is malformed")]
     Malformed,
     /// It is of another host.
-    #[error("expected a status by the host that was asked")]
+    #[error("the status is from a different host")]
     Host,
     /// It is of another subscription.
-    #[error("expected the status of the subscription that was asked about")]
+    #[error("the status is for a different subscription")]
     Subscription,
 }
 

@@ -28,7 +28,7 @@ pub enum SubscriptionId {
 
 /// A text names no subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("expected a P-256 DID, or space: and a space id")]
+#[error("expected a P-256 DID or space:<space id>")]
 pub struct NoSubscriptionId;
 
 /// What a host knows of one payer.
