@@ -13,7 +13,7 @@ use crate::signing::ScalarError;
 
 /// A text is no public half of a key agreement key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("expected base64url of a compressed point on P-256, 44 characters")]
+#[error("expected a compressed P-256 point as 44 base64url characters")]
 pub struct AgreementPublicError;
 
 /// The public half of a key agreement key: a contact or member key.

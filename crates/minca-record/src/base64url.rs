@@ -7,7 +7,7 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Base64UrlError {
     /// A character outside `A–Z a–z 0–9 - _`, an impossible length, or unused bits that aren't 0.
-    #[error("expected unpadded base64url in its one spelling")]
+    #[error("expected canonical unpadded base64url")]
     Malformed,
     /// It decodes to another number of bytes.
     #[error("expected {expected} bytes in base64url, found {found}")]

@@ -16,7 +16,7 @@ const BASE32_LENGTH: usize = CONTENT_ID_LENGTH - 1;
 
 /// A text is no content id: it is not `b`, 51 of `a–z 2–7` and `a` or `q`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("expected a content id: b, then 51 of a-z 2-7, then a or q")]
+#[error("expected a content id: `b`, 51 characters of a-z and 2-7, then `a` or `q`")]
 pub struct ContentIdError;
 
 /// A content id. Ordered as the strings are (which is not the order of the digests, since `2–7`

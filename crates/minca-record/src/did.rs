@@ -22,16 +22,16 @@ const P256_PUB: [u8; 2] = [0x80, 0x24];
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DidError {
     /// It isn't 57 characters that start `did:key:z`.
-    #[error("expected 57 characters starting did:key:z")]
+    #[error("expected 57 characters starting with did:key:z")]
     Form,
     /// The rest isn't 35 bytes in base58btc.
-    #[error("expected base58btc of 35 bytes")]
+    #[error("expected 35 bytes in base58btc")]
     Base58,
     /// The bytes don't start `80 24`.
-    #[error("expected a key of multicodec p256-pub")]
+    #[error("expected the multicodec p256-pub")]
     Codec,
     /// The point isn't compressed, its x isn't below the field prime, or x isn't on the curve.
-    #[error("expected a compressed point on P-256")]
+    #[error("expected a compressed P-256 point")]
     Point,
 }
 

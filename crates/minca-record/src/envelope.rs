@@ -22,12 +22,12 @@ const LEAST_ENVELOPE: usize = 1 + NONCE_LENGTH + TAG_LENGTH;
 /// An envelope doesn't open: it is too short, of another version, or was made with another key,
 /// label or bound. Which of them is not told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("the envelope doesn't open")]
+#[error("the envelope cannot be decrypted")]
 pub struct OpenError;
 
 /// More was to be sealed than AES-GCM takes at once (some 64 GiB).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("too long to seal")]
+#[error("the data is too large to encrypt")]
 pub struct SealError;
 
 /// Seals `plaintext`. `nonce` must be random, and never used twice with one key.

@@ -32,16 +32,16 @@ pub struct LineProof {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoProof {
     /// One carries a `body`.
-    #[error("both versions must be without a `body`")]
+    #[error("neither version may have a `body`")]
     HasBody,
     /// One isn't well-formed, of the space, or signed.
     #[error(transparent)]
     Version(#[from] Refusal),
     /// Both are the same.
-    #[error("the versions must be two")]
+    #[error("the two versions are identical")]
     SameId,
     /// They can both be on one line.
-    #[error("both versions can be on one line")]
+    #[error("both versions can belong to the same line")]
     OneLine,
 }
 

@@ -42,8 +42,8 @@ pub enum LooseRefusal {
     Shape(#[from] ShapeError),
     /// It has what only a version of a space has, or lacks its body.
     #[error(
-        "a loose version has a body, `seq` 0, and none of `space`, `prev`, `genesis`, `seen`, \
-         `log`, `retain`, `deleted`, `links` and `tags`"
+        "a loose version must have a body, `seq` 0, and none of `space`, `prev`, `genesis`, \
+         `seen`, `log`, `retain`, `deleted`, `links` and `tags`"
     )]
     NotLoose,
     /// `to` is malformed.
@@ -62,7 +62,7 @@ pub enum LooseRefusal {
     #[error(transparent)]
     Note(#[from] NoteError),
     /// Its note isn't in time.
-    #[error("`createdAt` must be a time at which the note is valid")]
+    #[error("`createdAt` is outside the note's validity period")]
     NoteTime,
 }
 

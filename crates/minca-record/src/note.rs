@@ -30,10 +30,10 @@ pub enum NoteError {
     #[error("note: expected sub to be iss or space:<id>")]
     Subject,
     /// It is for another key.
-    #[error("note: expected aud to be the key that shows it")]
+    #[error("note: expected aud to be the key that presents the note")]
     Audience,
     /// Its signature doesn't verify under `iss`, or has a high `s`.
-    #[error("note: the signature doesn't verify or is not in low-S form")]
+    #[error("note: the signature is invalid or not in low-S form")]
     Signature,
 }
 
@@ -146,7 +146,7 @@ impl UnverifiedNote {
             note.len(),
         ) else {
             return Err(expected(
-                "type minca/ucan/dlg@1, payload, sig and nothing else",
+                "only the members type (minca/ucan/dlg@1), payload and sig",
             ));
         };
         let signature = sig
@@ -185,7 +185,9 @@ impl UnverifiedNote {
             .and_then(|policy| Policy::read(policy).ok())
             .ok_or(expected("pol to be a policy"))?;
         if !required("nonce").is_some_and(is_nonce) {
-            return Err(expected("nonce to be 1 to 64 of A-Z a-z 0-9 - _"));
+            return Err(expected(
+                "nonce to be 1 to 64 characters of A-Z a-z 0-9 - _",
+            ));
         }
         if !payload.get("meta").is_none_or(is_meta) {
             return Err(expected("meta to be an object at most 32 levels deep"));
@@ -194,7 +196,7 @@ impl UnverifiedNote {
         let expires = seconds("exp").ok_or(expected("exp to be whole seconds"))?;
         let not_before = seconds("nbf").ok_or(expected("nbf to be whole seconds"))?;
         if payload.iter().any(|(name, _)| !is_payload_member(name)) {
-            return Err(expected("no other member in payload"));
+            return Err(expected("no unknown members in payload"));
         }
 
         let note = Note {

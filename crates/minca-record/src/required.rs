@@ -52,7 +52,7 @@ pub struct Required<'a> {
 
 /// A version in `sys.collection` defines nothing: its key doesn't start `collection:`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("expected a key that starts collection: in sys.collection")]
+#[error("a record key in sys.collection must start with `collection:`")]
 pub struct NoDefinitionError;
 
 /// Whether `collection` is one of [`ACCESS_COLLECTIONS`].

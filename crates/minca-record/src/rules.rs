@@ -22,10 +22,10 @@ pub enum RuleRefusal {
     #[error("the collection has conflicting definitions: define it again before writing to it")]
     Contested,
     /// `final` takes no later version.
-    #[error("the collection is final: it takes first versions only")]
+    #[error("the collection is final: its records cannot be edited or deleted")]
     Final,
     /// `tags` aren't those of its topics.
-    #[error("`tags` must be those that the collection's topics give")]
+    #[error("`tags` must match the collection's topics")]
     Tags,
     /// A first version that others are measured by isn't kept whole.
     #[error("a first version under `onePer` or `fixed` must carry `retain`")]
@@ -34,7 +34,7 @@ pub enum RuleRefusal {
     #[error("the key of a first version must be the one that `onePer` derives")]
     OnePer,
     /// A field isn't the first version's.
-    #[error("a field under `fixed` must be as it is in the first version")]
+    #[error("a field listed in `fixed` must keep its value from the first version")]
     Fixed,
 }
 

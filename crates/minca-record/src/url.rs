@@ -31,25 +31,25 @@ pub enum UrlError {
     #[error("expected at most {MAX_URL_CHARACTERS} characters, got {0}")]
     TooLong(usize),
     /// Another scheme, or `ws://` off this machine.
-    #[error("expected wss://, or ws:// and this machine")]
+    #[error("unsupported scheme: TLS is required unless the host is localhost")]
     Scheme,
     /// White space, control characters, a backslash or anything not ASCII.
-    #[error("a character that can't be in a URL")]
+    #[error("the URL contains an invalid character")]
     Character,
     /// A user or password, no host, or a port that is none.
-    #[error("expected a host and maybe a port")]
+    #[error("expected a host and an optional port, without credentials")]
     Authority,
     /// A node URL with a `space` of its own.
-    #[error("expected no space parameter")]
+    #[error("the URL must not have a `space` parameter")]
     Space,
     /// A pin that is no DID, or none where there must be one.
-    #[error("expected a pin that is a DID")]
+    #[error("the pin after `#` is missing or not a DID")]
     Pin,
     /// A relay URL with a fragment.
-    #[error("expected no fragment")]
+    #[error("the URL must not have a fragment")]
     Fragment,
     /// A relay's kind that can't be one.
-    #[error("expected a kind of up to 20 of a-z, 0-9 and -")]
+    #[error("the relay kind must be at most 20 characters of a-z, 0-9 and -")]
     Kind,
 }
 

@@ -43,10 +43,10 @@ const KEY_ID_LEN: usize = 22;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConstitutionError {
     /// It is of another version of the protocol, and says nothing to this one.
-    #[error("this peer can't judge the space: {0}")]
+    #[error("unsupported constitution: {0}")]
     NotJudged(Unknown),
     /// It is bad under the rules it names.
-    #[error("the constitution is no good: {0}")]
+    #[error("invalid constitution: {0}")]
     Refused(Rule),
 }
 
@@ -54,13 +54,13 @@ pub enum ConstitutionError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unknown {
     /// Its `minca`.
-    #[error("its format isn't `constitution/1`")]
+    #[error("the format is not `constitution/1`")]
     Format,
     /// Its `resolver`.
-    #[error("its resolver isn't `strong-remove/1`")]
+    #[error("the resolver is not `strong-remove/1`")]
     Resolver,
     /// A member.
-    #[error("it has a member that `constitution/1` doesn't have")]
+    #[error("it has a member that `constitution/1` does not define")]
     Member,
 }
 
@@ -68,7 +68,7 @@ pub enum Unknown {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rule {
     /// It is no object at all.
-    #[error("a space is a JSON object")]
+    #[error("a space must be a JSON object")]
     NotObject,
     /// `name`.
     #[error("`name` must be a string of at most 100 code points")]
@@ -77,21 +77,23 @@ pub enum Rule {
     #[error("`visibility` must be `public` or `private`")]
     Visibility,
     /// `createdAt`.
-    #[error("`createdAt` must be a time written YYYY-MM-DDTHH:mm:ss.sssZ")]
+    #[error("`createdAt` must have the form YYYY-MM-DDTHH:mm:ss.sssZ")]
     CreatedAt,
     /// `nonce`.
     #[error("`nonce` must be 16 base64url characters")]
     Nonce,
     /// `top`.
-    #[error("`top` must be `none` or an object with only `founders`, 1 to 16 distinct did:key")]
+    #[error(
+        "`top` must be `none` or an object whose only member, `founders`, lists 1 to 16 distinct did:key DIDs"
+    )]
     Top,
     /// `roles`.
     #[error("`roles` must be at most 64 well-formed roles with distinct names")]
     Roles,
     /// `assigned`.
     #[error(
-        "`assigned` must give 1 to 64 did:key accounts 1 to 16 distinct founding roles each, and \
-         be there when nobody is at the top"
+        "`assigned` must map 1 to 64 did:key accounts to 1 to 16 distinct founding roles each, \
+         and is required when `top` is `none`"
     )]
     Assigned,
     /// `succeeds`.
@@ -104,7 +106,7 @@ pub enum Rule {
     #[error("`encryptionKeyId` of a private space must be 22 base64url characters")]
     EncryptionKeyId,
     /// Keys in a public space.
-    #[error("a public space has no `readKey` and no `encryptionKeyId`")]
+    #[error("a public space must not have `readKey` or `encryptionKeyId`")]
     Keys,
     /// `id`.
     #[error("`id` must be the content id of the constitution")]

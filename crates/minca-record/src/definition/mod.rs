@@ -35,19 +35,19 @@ pub struct Definition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidDefinition {
     /// The body is no object.
-    #[error("a definition's body is a JSON object")]
+    #[error("a definition's body must be a JSON object")]
     NotObject,
     /// `name`.
     #[error("`name` must be dotted lower-case words and not begin with `sys.`")]
     Name,
     /// The record key.
-    #[error("the record key must be `collection:` and the name")]
+    #[error("the record key must be `collection:` followed by the name")]
     Key,
     /// `version`.
-    #[error("`version` must be an integer from 1")]
+    #[error("`version` must be a positive integer")]
     Version,
     /// `schema`.
-    #[error("`schema` must be a schema of the dialect of 02 §6.2")]
+    #[error("`schema` must follow the dialect of 02 §6.2")]
     Schema,
     /// `title`.
     #[error("`title` must be a string")]
@@ -59,10 +59,10 @@ pub enum InvalidDefinition {
     #[error("`history` must be `latest` or `all`")]
     History,
     /// `links`.
-    #[error("`links` must say, for each role, what it links to")]
+    #[error("`links` must specify a target for each link role")]
     Links,
     /// `rules`.
-    #[error("`rules` may have `onePer`, `fixed` and `final` and nothing else")]
+    #[error("`rules` may only contain `onePer`, `fixed` and `final`")]
     Rules,
     /// `topics`.
     #[error("`topics` must be at most {MAX_TOPICS} distinct field paths or link roles")]

@@ -170,10 +170,10 @@ impl ChunkList {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadList {
     /// No file has that size.
-    #[error("a file has 1 to {MAX_FILE_SIZE} bytes, not {0}")]
+    #[error("expected a file size of 1 to {MAX_FILE_SIZE} bytes, got {0}")]
     Size(u64),
     /// It is no hash for each chunk.
-    #[error("the list of {chunks} chunks has 32 bytes for each, not {bytes} in all")]
+    #[error("expected 32 bytes for each of {chunks} chunks, got {bytes} bytes in total")]
     Length {
         /// How many chunks a file of the size has.
         chunks: u64,
@@ -181,6 +181,6 @@ pub enum BadList {
         bytes: usize,
     },
     /// It is another file's.
-    #[error("the list gives another file's id")]
+    #[error("the chunk list does not match the file id")]
     OtherFile,
 }

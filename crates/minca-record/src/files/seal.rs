@@ -31,12 +31,12 @@ pub struct FileKey {
 /// The bytes are no file sealed under this key; which part of them isn't is
 /// not told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the bytes are no file sealed with this key and salt")]
+#[error("the file cannot be decrypted with this key and salt")]
 pub struct NotOpened;
 
 /// A part of a file is too long for one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a record holds at most {RECORD_CONTENT} bytes of a file, not {0}")]
+#[error("expected at most {RECORD_CONTENT} bytes of a file per record, got {0}")]
 pub struct TooLong(pub usize);
 
 /// How many bytes a file of `length` bytes has once sealed: 17 more for each

@@ -32,10 +32,10 @@ pub struct ReadError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ReadErrorKind {
     /// Not UTF-8 (a surrogate written as bytes isn't either).
-    #[error("not UTF-8")]
+    #[error("invalid UTF-8")]
     NotUtf8,
     /// The text ends inside a value, or holds none.
-    #[error("the text ends inside a value")]
+    #[error("unexpected end of input")]
     End,
     /// A byte that can't be there.
     #[error("expected {expected}, found byte {found:#04x}")]
@@ -46,7 +46,7 @@ pub enum ReadErrorKind {
         found: u8,
     },
     /// A number too large for binary64 (02 §1).
-    #[error("a number too large for binary64")]
+    #[error("number out of range for binary64")]
     NumberOverflow,
     /// Arrays and objects nested deeper than allowed.
     #[error("nested deeper than {allowed}")]
@@ -55,13 +55,13 @@ pub enum ReadErrorKind {
         allowed: usize,
     },
     /// More elements or members in what is open than allowed.
-    #[error("more than {allowed} elements or members that belong together")]
+    #[error("more than {allowed} elements or members in the open arrays and objects")]
     TooMany {
         /// How many are allowed.
         allowed: usize,
     },
     /// Something other than white space after the value.
-    #[error("something follows the value")]
+    #[error("trailing data after the value")]
     Trailing,
 }
 
@@ -321,7 +321,7 @@ impl<'a> Reader<'a> {
                     let unit = self.read_escape()?;
                     builder.push_unit(unit);
                 }
-                _ => return Err(self.unexpected("no bare control character")),
+                _ => return Err(self.unexpected("control characters to be escaped")),
             }
             builder.push_str(self.read_run());
         }

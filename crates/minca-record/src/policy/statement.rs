@@ -33,7 +33,7 @@ pub enum PolicyError {
     #[error("more than {GREATEST_STATEMENTS} statements")]
     TooMany,
     /// A statement deeper than [`GREATEST_DEPTH`].
-    #[error("statements deeper than {GREATEST_DEPTH}")]
+    #[error("statements nested deeper than {GREATEST_DEPTH}")]
     TooDeep,
 }
 

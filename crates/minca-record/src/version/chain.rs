@@ -67,19 +67,19 @@ impl Missing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChainRefusal {
     /// `prev` is of another record.
-    #[error("the version `prev` names has another record key")]
+    #[error("`prev` refers to a version with a different record key")]
     Key,
     /// `prev` is in another collection.
-    #[error("the version `prev` names is in another collection")]
+    #[error("`prev` refers to a version in a different collection")]
     Collection,
     /// `seq` isn't one more than `prev`'s.
-    #[error("`seq` must be one more than that of the version `prev` names")]
+    #[error("`seq` must be one more than the `seq` of `prev`")]
     Seq,
     /// `genesis` isn't the first version of `prev`'s chain.
-    #[error("`genesis` must be the first version of the chain of the version `prev` names")]
+    #[error("`genesis` must be the first version in the chain of `prev`")]
     Genesis,
     /// `genesis` names no first version of this record.
-    #[error("`genesis` must name a version with `seq` 0 and the same key and collection")]
+    #[error("`genesis` must refer to a version with `seq` 0 and the same key and collection")]
     GenesisNotFirst,
 }
 

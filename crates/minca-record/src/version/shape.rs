@@ -29,13 +29,13 @@ const MAX_REFERENCE: usize = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShapeError {
     /// It is no JSON object.
-    #[error("a version is a JSON object, and this is another JSON value")]
+    #[error("a version must be a JSON object")]
     NotObject,
     /// It nests too deep.
-    #[error("a version nests at most {MAX_DEPTH} deep, and this one nests {0} deep")]
+    #[error("a version must be nested at most {MAX_DEPTH} levels deep, got {0}")]
     TooDeep(usize),
     /// It is too large.
-    #[error("a version has at most {MAX_VERSION_BYTES} canonical bytes, and this one has {0}")]
+    #[error("a version must be at most {MAX_VERSION_BYTES} bytes in canonical form, got {0}")]
     TooLarge(usize),
     /// `id` is no content id.
     #[error("`id` must be a content id")]
@@ -58,8 +58,7 @@ pub enum ShapeError {
     Seq,
     /// `prev` and `genesis` don't go with `seq`.
     #[error(
-        "a version with `seq` 0 has no `prev` and no `genesis`, any other has both, as ids that \
-         aren't its own"
+        "`prev` and `genesis` must be absent when `seq` is 0, and otherwise must both be ids of other versions"
     )]
     Chain,
     /// `seen` is no list of ids, or too long.
@@ -68,12 +67,12 @@ pub enum ShapeError {
     )]
     Seen,
     /// `deleted` or `retain` is something else than `true`.
-    #[error("`deleted` and `retain` are `true` or absent")]
+    #[error("`deleted` and `retain` must be `true` or absent")]
     Flag,
     /// `body` and `bodyHash` don't go with `deleted`.
     #[error(
-        "a delete has no `bodyHash` and no `body` but null, any other version has a `bodyHash` of \
-         1 to {MAX_REFERENCE} characters"
+        "a deletion must have no `bodyHash` and a null or absent `body`; any other version must \
+         have a `bodyHash` of 1 to {MAX_REFERENCE} characters"
     )]
     Body,
     /// `links` is no list of links, or too long.

@@ -56,7 +56,7 @@ pub enum Refusal {
     #[error("`space` must be the id of the space it was sent to")]
     WrongSpace,
     /// It is retained and came without its body.
-    #[error("a version with `retain` travels with its body, and this one came without")]
+    #[error("a version with `retain` must be sent with its body")]
     RetainedStub,
     /// Its id isn't that of what is signed.
     #[error("`id` must be the content id of the version without `id`, `signature` and `body`")]
@@ -65,7 +65,7 @@ pub enum Refusal {
     #[error("`author` must be a P-256 did:key")]
     AuthorNotAKey,
     /// The author didn't sign it.
-    #[error("`signature` doesn't verify under `author`")]
+    #[error("`signature` is not a valid signature by `author`")]
     SignatureInvalid,
     /// Its body is another one.
     #[error("`bodyHash` must be the content id of `body`")]
@@ -74,7 +74,7 @@ pub enum Refusal {
     #[error(transparent)]
     Note(#[from] NoteError),
     /// It has a note, and its `createdAt` is not a time.
-    #[error("a version with a note must have a `createdAt` that is a time")]
+    #[error("a version with a note must have a valid time in `createdAt`")]
     NoteTime,
     /// Its note doesn't grant what it does.
     #[error(
@@ -84,7 +84,7 @@ pub enum Refusal {
     )]
     NoteScope,
     /// It is in its account's own space, and its note doesn't speak for the account as a whole.
-    #[error("in an account's own space the note must let its key write about the account itself")]
+    #[error("a write to an account's own space requires a note that covers the account itself")]
     NotForAccount,
     /// It is a first version at a key that its account may not use in its collection.
     #[error(
