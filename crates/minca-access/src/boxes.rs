@@ -21,16 +21,16 @@ pub enum BoxRefusal {
     #[error("`to` must be the account that opens the box")]
     NotTheirs,
     /// It was sealed to another key, or bound to something else.
-    #[error("`sealed` must open with the member key, bound to the space, key id and account")]
+    #[error("`sealed` cannot be decrypted with the member key for this space, key id and account")]
     NotOpened,
     /// What is inside.
-    #[error("a box must hold a JSON object with a `key` of 32 bytes")]
+    #[error("a box must contain a JSON object with a 32-byte `key`")]
     NoKey,
     /// The key inside has another id.
-    #[error("the key in a box must be the one `keyId` names")]
+    #[error("the key in the box does not match `keyId`")]
     OtherKey,
     /// The history doesn't name the key, or names it with another read key.
-    #[error("the history must name the key in a box, with its read key")]
+    #[error("the key in the box and its read key are not in the access history")]
     NotNamed,
 }
 

@@ -20,10 +20,10 @@ pub enum MalformedEarlier {
     #[error("`earlier` must be an envelope under the new key, bound to the space and its key id")]
     NotOpened,
     /// What is inside.
-    #[error("`earlier` must hold a JSON list of keys")]
+    #[error("`earlier` must contain a JSON list of keys")]
     NoList,
     /// The space's first key isn't among them.
-    #[error("`earlier` must hold the space's first key")]
+    #[error("`earlier` must contain the space's first key")]
     FirstKeyMissing,
 }
 
@@ -77,7 +77,7 @@ impl KeyChange<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeKeyError {
     /// It doesn't hold the space's first key, which every reader needs.
-    #[error("changing the key takes holding the space's first key")]
+    #[error("changing the key requires the space's first key")]
     FirstKeyMissing,
     /// `earlier` is too long to seal.
     #[error(transparent)]

@@ -13,13 +13,13 @@ pub enum NoEvent {
     #[error("an access change must carry `retain`")]
     NotRetained,
     /// It is a delete. Access is taken by writing a change.
-    #[error("an access change is no delete")]
+    #[error("an access change must not be a deletion")]
     Deleted,
     /// Its body is sealed.
-    #[error("the body of an access change is in the clear")]
+    #[error("the body of an access change must not be encrypted")]
     Sealed,
     /// Its body is no object.
-    #[error("the body of an access change is a JSON object")]
+    #[error("the body of an access change must be a JSON object")]
     Body,
     /// `cutoff`, malformed or of a kind that has none.
     #[error("`cutoff` must map `did:key:` DIDs to collections to at most 1,024 log positions")]
@@ -28,7 +28,7 @@ pub enum NoEvent {
     #[error("a member of the body is missing or malformed")]
     Fields,
     /// A role's definition.
-    #[error("a role's definition must be as 03 §2.1 and §2.2 have it")]
+    #[error("the role definition is invalid (03 §2.1, §2.2)")]
     Definition,
     /// Its key isn't the one its body gives.
     #[error("the record key must be the one derived from the body")]
@@ -37,10 +37,10 @@ pub enum NoEvent {
     #[error("`invite` must have the strings `key` and `signature`")]
     Invite,
     /// The signature in `invite`.
-    #[error("`invite.signature` doesn't verify under `invite.key`")]
+    #[error("`invite.signature` is not a valid signature by `invite.key`")]
     InviteSignature,
     /// `a` and `b` of a fork.
-    #[error("`a` and `b` prove no fork: {0}")]
+    #[error("`a` and `b` do not prove a fork: {0}")]
     Proof(NoProof),
 }
 

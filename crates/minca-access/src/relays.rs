@@ -18,10 +18,10 @@ pub enum BadRelays {
     #[error("expected at most {MAX_RELAYS} relays, got {0}")]
     TooMany(usize),
     /// One is there twice, as a string.
-    #[error("expected no relay twice")]
+    #[error("a relay is listed twice")]
     Twice,
     /// One is no relay URL.
-    #[error("expected URLs of relays: {0}")]
+    #[error("invalid relay URL: {0}")]
     NoUrl(#[from] UrlError),
 }
 

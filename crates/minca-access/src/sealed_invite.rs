@@ -45,19 +45,19 @@ pub enum SealInviteError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealedInviteError {
     /// It was sealed under another key, or is nothing sealed.
-    #[error("expected base64url of what the link's key sealed")]
+    #[error("the invite is not base64url or cannot be decrypted with the link's key")]
     NotOpened,
     /// What is inside isn't deflated.
-    #[error("expected a zlib stream inside")]
+    #[error("the decrypted invite is not a zlib stream")]
     NotDeflated,
     /// It inflates to too much.
-    #[error("expected at most {MAX_INFLATED} bytes inflated")]
+    #[error("the decompressed invite exceeds {MAX_INFLATED} bytes")]
     TooLarge,
     /// What was deflated.
-    #[error("expected a JSON object with `v` 2 and the object `invite`")]
+    #[error("expected a JSON object with `v` set to 2 and an `invite` object")]
     Body,
     /// What its `invite` is.
-    #[error("`invite` of a sealed invite: {0}")]
+    #[error("invalid `invite` in a sealed invite: {0}")]
     Invite(InviteRefusal),
 }
 

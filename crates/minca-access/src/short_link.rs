@@ -25,17 +25,17 @@ const ENCODED: &AsciiSet = &CONTROLS
 
 /// A text is no short link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected 43 characters of base64url, and maybe places behind an `@`")]
+#[error("expected 43 base64url characters, optionally followed by `@` and locations")]
 pub struct NoShortLink;
 
 /// Why a link leads to no invite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkRefusal {
     /// Nothing that was fetched is what it names.
-    #[error("nothing fetched hashes to the link's pin")]
+    #[error("no fetched invite matches the link's pin")]
     NotFound,
     /// Two things are.
-    #[error("two different sealed invites hash to the link's pin")]
+    #[error("two different sealed invites match the link's pin")]
     Two,
     /// What it names is no good.
     #[error(transparent)]

@@ -72,7 +72,7 @@ fn a_check_names_what_differs() {
     case.insert("expect", expect);
     let error = check(&case.canonical()).unwrap_err();
     assert!(matches!(&error, ReplayError::Differs(one) if one.len() == 1));
-    assert!(error.to_string().contains("/heads: expected [], came [\"b"));
+    assert!(error.to_string().contains("/heads: expected [], got [\"b"));
     case.remove("expect");
     let error = check(&case.canonical()).unwrap_err();
     assert!(matches!(error, ReplayError::NoExpectation));
@@ -89,10 +89,7 @@ fn what_is_no_case_is_refused_by_its_place() {
     event.insert("root", SigningKey::from_uniform(&[1; 48]).did().to_string());
     case.insert("events", vec![Value::from(event)]);
     let said = error(&case.canonical());
-    assert_eq!(
-        said,
-        "events[0].did: expected a string, and there is nothing"
-    );
+    assert_eq!(said, "events[0].did: expected a string, found nothing");
 }
 
 /// Two founders' accounts give and take a hundred others' role, sometimes apart.
@@ -199,6 +196,6 @@ fn what_is_no_case_is_told_with_the_file_it_is_in() {
     assert!(missing.starts_with(&format!("{}: the case can't be read", path.display())));
     std::fs::write(&path, "{}").unwrap();
     let told = run(&args(&path)).unwrap_err().to_string();
-    let expected = "format: expected \"minca-access-case/1\", and there is nothing";
+    let expected = "format: expected \"minca-access-case/1\", found nothing";
     assert_eq!(told, format!("{}: {expected}", path.display()));
 }

@@ -21,12 +21,7 @@ pub struct Difference {
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Difference { at, expected, came } = self;
-        write!(
-            f,
-            "{at}: expected {}, came {}",
-            words(expected),
-            words(came)
-        )
+        write!(f, "{at}: expected {}, got {}", words(expected), words(came))
     }
 }
 

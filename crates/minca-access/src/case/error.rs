@@ -9,7 +9,7 @@ use minca_record::json::Value;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CaseError {
     /// Something else is at a place than a case has there.
-    #[error("{at}: expected {expected}, and there is {came}")]
+    #[error("{at}: expected {expected}, found {came}")]
     Unlike {
         /// The place, as `events[3].did`.
         at: String,
@@ -56,7 +56,7 @@ impl Came {
     }
 }
 
-/// Reads on after "there is". What is expected may be of the same sort.
+/// Reads on after "found". What is expected may be of the same sort.
 impl fmt::Display for Came {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

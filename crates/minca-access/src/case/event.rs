@@ -19,7 +19,7 @@ pub(super) fn read(members: &Members<'_>, space: ContentId) -> Result<Event, Cas
     let kind = kind(members, space)?;
     let key = members.str("key")?;
     if key != keys::of(&kind, &root) {
-        return Err(members.unlike("key", "the record key the event's fields give"));
+        return Err(members.unlike("key", "the record key derived from the event's fields"));
     }
     Ok(Event {
         id: members.id("id")?,
@@ -83,7 +83,12 @@ fn kind(members: &Members<'_>, space: ContentId) -> Result<Kind, CaseError> {
 
 /// The kinds without a cutoff have an empty one.
 fn cutoff(members: &Members<'_>, kind: &Kind) -> Result<Cutoff, CaseError> {
-    let malformed = || members.unlike("cutoff", "keys, their collections and places, 1024 at most");
+    let malformed = || {
+        members.unlike(
+            "cutoff",
+            "a map of keys to collections to at most 1024 positions",
+        )
+    };
     let cutoff = Cutoff::read(members.all()).map_err(|_| malformed())?;
     let may_have_one = matches!(
         kind,
@@ -92,7 +97,7 @@ fn cutoff(members: &Members<'_>, kind: &Kind) -> Result<Cutoff, CaseError> {
     if may_have_one || cutoff.is_empty() {
         Ok(cutoff)
     } else {
-        Err(members.unlike("cutoff", "an empty object, as its kind has no cutoff"))
+        Err(members.unlike("cutoff", "an empty object, because this kind has no cutoff"))
     }
 }
 

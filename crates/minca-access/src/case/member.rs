@@ -59,7 +59,7 @@ impl<'a> Members<'a> {
         if is_did_key(text) {
             Ok(text)
         } else {
-            Err(self.unlike(name, "a string that begins did:key:"))
+            Err(self.unlike(name, "a string that starts with did:key:"))
         }
     }
 

@@ -42,16 +42,16 @@ pub const COMMANDS: [&str; 11] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 pub enum Refusal {
     /// No role of its author's holds the command with these arguments.
-    #[error("no role of its author grants it")]
+    #[error("no role of the author grants this change")]
     NotGranted,
     /// `did` is a role.
-    #[error("roles are assigned to accounts, not to roles")]
+    #[error("roles can only be assigned to accounts, not to roles")]
     TargetIsRole,
     /// A join takes the role.
-    #[error("a join assigns the role")]
+    #[error("a join cannot unassign a role")]
     JoinUnassigns,
     /// A join by another than the account that joins.
-    #[error("an account joins by itself")]
+    #[error("an account cannot join on behalf of another")]
     JoinForAnother,
     /// There is no such invite.
     #[error("there is no such invite")]
@@ -60,34 +60,36 @@ pub enum Refusal {
     #[error("the invite is closed")]
     InviteClosed,
     /// The invite is to another role.
-    #[error("the invite is to another role")]
+    #[error("the invite is for a different role")]
     InviteRole,
     /// The account has the role already.
-    #[error("the account holds the role already")]
+    #[error("the account already has the role")]
     AlreadyHeld,
     /// The account doesn't have the role.
-    #[error("the account does not hold the role")]
+    #[error("the account does not have the role")]
     NotHeld,
     /// There is no such role.
     #[error("there is no such role")]
     RoleUnknown,
     /// Who opened the invite may not assign its role to who joins.
-    #[error("who opened the invite may not assign the role to this account")]
+    #[error("the invite's creator is not allowed to assign the role to this account")]
     OpenerNotGranted,
     /// Nobody else changes what a founder is.
-    #[error("no one but a founder itself changes its roles or removes it")]
+    #[error("a founder cannot be removed or have its roles changed by another account")]
     TargetIsFounder,
     /// Who is to be removed is no member.
-    #[error("the account is no member")]
+    #[error("the account is not a member")]
     TargetNotMember,
     /// Its author is no member.
-    #[error("its author is no member")]
+    #[error("the author is not a member")]
     NotMember,
     /// Only a founder steps down, and only itself.
-    #[error("only a founder steps down, by itself")]
+    #[error("only a founder can step down, and only on its own behalf")]
     NotFounder,
     /// The definition is contested, and its author may not define it.
-    #[error("the definition is contested, and no role of its author grants defining it")]
+    #[error(
+        "the collection has conflicting definitions, and no role of the author allows defining it"
+    )]
     Contested,
     /// The deleted definition is neither in force nor contested (02 §6.3).
     #[error("the collection has no definition to delete")]
@@ -96,13 +98,13 @@ pub enum Refusal {
     #[error("a public space has no keys")]
     PublicSpace,
     /// The key's id or its read key was one before.
-    #[error("the key or its read key is one the space had")]
+    #[error("the space has already used this key or its read key")]
     KeyUsed,
     /// The list of relays does not check out.
-    #[error("the list of relays does not check out")]
+    #[error("the list of relays is invalid")]
     Relays,
     /// The list of keepers does not check out.
-    #[error("the list of keepers does not check out")]
+    #[error("the list of keepers is invalid")]
     Keepers,
 }
 

@@ -59,39 +59,39 @@ impl std::fmt::Debug for Invitation {
 pub enum InviteRefusal {
     /// It is no invite at all.
     #[error(
-        "expected base64url of the JSON of a version in sys.invitation with `space.id` and \
-         `space.name`, and at most one `.` behind it"
+        "expected a base64url-encoded sys.invitation version with `space.id` and `space.name`, \
+         optionally followed by `.` and a secret"
     )]
     NoInvite,
     /// The secret beside it.
-    #[error("expected a secret of 32 bytes, in 43 characters of base64url")]
+    #[error("the secret must be 32 bytes (43 base64url characters)")]
     Secret,
     /// It is no loose version, or not signed as it says.
     #[error(transparent)]
     Signed(#[from] LooseRefusal),
     /// Its body has something else.
-    #[error("expected `space`, `key`, `role`, `relays`, `nodes` and no other member")]
+    #[error("only `space`, `key`, `role`, `relays` and `nodes` are allowed in an invitation")]
     Member,
     /// `key`.
-    #[error("expected `key`, if there, to be base64url of 32 bytes")]
+    #[error("`key` must be 32 bytes in base64url")]
     Key,
     /// `role`.
-    #[error("expected `role`, if there, to be a string of at most {MAX_ROLE_SHOWN} characters")]
+    #[error("`role` must be a string of at most {MAX_ROLE_SHOWN} characters")]
     Role,
     /// `relays`.
-    #[error("expected `relays`, if there, to be a list of strings")]
+    #[error("`relays` must be a list of strings")]
     Relays,
     /// `nodes`.
-    #[error("expected `nodes`, if there, to be a list of strings")]
+    #[error("`nodes` must be a list of strings")]
     Nodes,
     /// Its note lets its key do other things.
-    #[error("the note must let its key invite to this space in this way")]
+    #[error("the note does not allow its key to issue this invite")]
     NoteScope,
     /// The space is no good, or can't be judged.
     #[error(transparent)]
     Space(#[from] ConstitutionError),
     /// A key that a public space can't have.
-    #[error("expected no `key` for a public space")]
+    #[error("an invite to a public space must not have a `key`")]
     KeyOfPublic,
 }
 

@@ -62,23 +62,23 @@ fn events_and_probes_are_read_as_they_are_written() {
 fn an_error_names_the_place_and_what_was_expected_there() {
     assert_eq!(
         with("events", "did", 7u32),
-        "events[0].did: expected a string, and there is a number"
+        "events[0].did: expected a string, found a number"
     );
     assert_eq!(
         with("events", "seen", vec![Value::from("b")]),
-        "events[0].seen: expected an array of content ids, and there is an array"
+        "events[0].seen: expected an array of content ids, found an array"
     );
     assert_eq!(
         with("events", "role", "another"),
-        "events[0].key: expected the record key the event's fields give, and there is a string"
+        "events[0].key: expected the record key derived from the event's fields, found a string"
     );
     assert_eq!(
         with("probes", "op", "read"),
-        "probes[0].op: expected \"write\" or \"delete\", and there is a string"
+        "probes[0].op: expected \"write\" or \"delete\", found a string"
     );
     assert_eq!(
         with("probes", "n", Value::Null),
-        "probes[0].n: expected a whole number from 0 to 2^53 - 1, and there is null"
+        "probes[0].n: expected a whole number from 0 to 2^53 - 1, found null"
     );
 }
 

@@ -49,7 +49,10 @@ fn a_refused_one_is_told_with_the_command_and_arguments_and_its_author_s_roles()
     let refused = story.assign(BOB, &[bob], CAROL, "mod");
     let told = story.tell(refused);
     assert_ruled(&told, "refused", "03 §4.5", Some("not-granted"));
-    assert!(told.rule.contains("no role of its author grants it"));
+    assert!(
+        told.rule
+            .contains("no role of the author grants this change")
+    );
     let facts = change(&told);
     let author = facts.author.as_ref().unwrap();
     assert_eq!(author.roles.len(), 1);
