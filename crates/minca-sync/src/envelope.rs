@@ -43,7 +43,7 @@ pub enum MalformedEnvelope {
     #[error("expected an object")]
     NotAnObject,
     /// `type` is no string.
-    #[error("expected a type that is a string")]
+    #[error("`type` must be a string")]
     NoType,
 }
 

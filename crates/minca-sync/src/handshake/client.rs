@@ -51,10 +51,10 @@ pub fn read_challenge(message: Frame<'_>, client: &ClientView<'_>) -> Result<Cha
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WelcomeError {
     /// Malformed, from a different node than the challenge, or badly signed.
-    #[error("expected a welcome signed by the node of the challenge")]
+    #[error("the welcome is malformed or not signed by the node that sent the challenge")]
     Invalid,
     /// The node proved its identity, but does not satisfy the pin.
-    #[error("expected the pinned node, or one with an unrestricted note from the pinned account")]
+    #[error("the node is not the pinned one and has no unrestricted note from the pinned account")]
     PinMismatch,
 }
 

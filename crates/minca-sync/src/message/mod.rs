@@ -65,40 +65,40 @@ pub enum NotTaken {
     #[error("expected an object")]
     NotAnObject,
     /// `v` is not [`SYNC_VERSION`].
-    #[error("expected v 8")]
+    #[error("unsupported sync version; expected `v` 8")]
     OtherVersion,
     /// `type` is no string.
-    #[error("expected a type that is a string")]
+    #[error("`type` must be a string")]
     NoType,
     /// A type nobody here knows.
-    #[error("a type not known here")]
+    #[error("unknown message type")]
     UnknownType,
     /// `id` is not what it must be: there is nothing to answer under.
-    #[error("expected an id that is a number")]
+    #[error("`id` must be a number")]
     Id,
     /// A hello's `sums` is no object.
-    #[error("expected sums to be an object")]
+    #[error("`sums` must be an object")]
     Sums,
     /// A hello names more than [`MAX_HELLO_COLLECTIONS`] collections.
     #[error("expected at most {MAX_HELLO_COLLECTIONS} collections, got {0}")]
     TooManyCollections(usize),
     /// A `reconcile` names no collection.
-    #[error("expected a collection that is a string")]
+    #[error("`collection` must be a string")]
     Collection,
     /// `versions` is no array, or `version` no object with a collection.
-    #[error("expected versions")]
+    #[error("`versions` or `version` is missing or malformed")]
     Versions,
     /// A `stored` whose `ids` is no array.
-    #[error("expected ids to be an array")]
+    #[error("`ids` must be an array")]
     Ids,
     /// A `hash` that is no file's id.
-    #[error("expected a hash of 64 lower-case hex characters")]
+    #[error("`hash` must be 64 lower-case hex characters")]
     Hash,
     /// `chunks` is no range of indices, or `chunk` names no part.
-    #[error("expected indices below 8192, at most 64 of them, or the list")]
+    #[error("expected at most 64 chunk indices below 8192, or a request for the chunk list")]
     Chunks,
     /// An `at` that is no offset.
-    #[error("expected at to be a whole number")]
+    #[error("`at` must be a non-negative integer")]
     At,
     /// `bytes` is no base64url, or of more than [`MAX_FILE_BYTES`].
     #[error("expected at most {MAX_FILE_BYTES} bytes in base64url")]

@@ -15,7 +15,7 @@ const ID_LIST: u64 = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// It ends where more must come.
-    #[error("the message ends early")]
+    #[error("the message is truncated")]
     EndsEarly,
     /// Its first byte is outside `0x60..=0x6f`.
     #[error("expected a first byte of 0x60 to 0x6f, got {0:#04x}")]
@@ -30,7 +30,7 @@ pub enum Malformed {
     #[error("expected an id prefix of at most 32 bytes, got {0}")]
     PrefixTooLong(u64),
     /// A varint over 2^53 − 1.
-    #[error("a varint is over 2^53 - 1")]
+    #[error("a varint exceeds 2^53 - 1")]
     VarintTooLarge,
 }
 
