@@ -204,7 +204,7 @@ async fn paid_time_is_given_up_by_nobody_who_doesnt_say_so() {
 
     let refused = try_member(&device, &["host", "leave", &url]).await;
     let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("paid there until 2100-01-01"), "{refused}");
+    assert!(refused.contains("paid until 2100-01-01"), "{refused}");
     let status = member(&device, &["host", "status"]).await;
     assert!(status.contains("spaces   2"), "{status}");
     member(&device, &["host", "leave", &url, "--give-up-paid-time"]).await;

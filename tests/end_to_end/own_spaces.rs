@@ -69,7 +69,7 @@ async fn an_operator_says_until_when_a_space_is_paid_and_what_it_may_take() {
     let keep = ["host", "keep-space", &url];
     let refused = try_member(&folder, &keep).await.unwrap_err().to_string();
     assert!(
-        refused.contains(&format!("Pay for space:{space}")),
+        refused.contains(&format!("Pay for the subscription space:{space}")),
         "{refused}"
     );
 

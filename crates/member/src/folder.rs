@@ -51,10 +51,10 @@ pub enum FolderError {
         error: io::Error,
     },
     /// There is no account in it.
-    #[error("{0}: no member lives here yet")]
+    #[error("{0}: this folder has no account")]
     NoAccount(PathBuf),
     /// There is an account in it already.
-    #[error("{0}: a member lives here already")]
+    #[error("{0}: this folder already has an account")]
     AccountExists(PathBuf),
     /// Another process has it open.
     #[error("{0}: another process has this folder open")]
@@ -68,10 +68,10 @@ pub enum FolderError {
         expected: &'static str,
     },
     /// The space is not in it.
-    #[error("this member isn't in the space {0}")]
+    #[error("this member has not joined the space {0}")]
     NoSpace(ContentId),
     /// The space is in it already.
-    #[error("this member is in the space {0} already")]
+    #[error("this member has already joined the space {0}")]
     SpaceExists(ContentId),
     /// The space's card.
     #[error(transparent)]

@@ -36,10 +36,10 @@ pub enum Refusal {
     #[error(transparent)]
     Chain(#[from] ChainRefusal),
     /// It is in an access collection and changes nothing (03 §3.3).
-    #[error("it is no change of access: {0}")]
+    #[error("invalid access change: {0}")]
     NoEvent(#[from] NoEvent),
     /// Its account might not write it, as of what it saw (03 §5.2 step 7).
-    #[error("its account was not allowed to write it")]
+    #[error("the author's account was not allowed to write the version")]
     NotAllowed,
     /// It breaks a rule of the definition in force as of what it saw.
     #[error(transparent)]

@@ -4,7 +4,7 @@ use thiserror::Error;
 
 /// The system gave no random bytes. Nothing that needs them can go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("the system's random source gave no bytes")]
+#[error("the system's random number generator failed")]
 pub struct RandomnessError;
 
 /// A source of random bytes for seeds, keys, nonces and record names.

@@ -37,16 +37,16 @@ pub enum SpaceError {
     #[error(transparent)]
     Constitution(#[from] ConstitutionError),
     /// A private space came without a key, or a public one with one.
-    #[error("expected a space key in a private space, and none in a public one")]
+    #[error("a private space requires a space key, and a public space must not have one")]
     Key,
     /// The key isn't the one the constitution names.
-    #[error("expected the space key that the constitution's encryptionKeyId and readKey name")]
+    #[error("the space key does not match the constitution's `encryptionKeyId` and `readKey`")]
     OtherKey,
     /// The key changed, and this device wasn't given the new one.
-    #[error("this device doesn't hold the space's current key")]
+    #[error("this device does not have the space's current key")]
     CurrentKeyMissing,
     /// A space card isn't formed as one.
-    #[error("expected a space card: JSON with a space and, in a private one, its spaceKey")]
+    #[error("invalid space card: expected JSON with `space` and, for a private space, `spaceKey`")]
     Card,
     /// A body is longer than can be sealed.
     #[error(transparent)]

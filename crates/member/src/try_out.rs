@@ -143,19 +143,19 @@ pub async fn try_out(
 
     carry(&account, &space)
         .await
-        .context("giving the host the space")?;
+        .context("adding the space to the host")?;
     progress(&Progress::Carried);
 
     let first = new_device(&space, &account)?;
     let written = first_device(url, &options, first, progress)
         .await
-        .context("the first device")?;
+        .context("writing from the first device")?;
     progress(&Progress::FirstDeviceGone);
 
     let mut second = new_device(&space, &account)?;
     let node = second_device(url, &options, &mut second, &written, progress)
         .await
-        .context("the second device")?;
+        .context("syncing the second device")?;
 
     let bucket = wait_for_bucket(options.bucket, bucket)
         .await
@@ -228,7 +228,7 @@ async fn first_device(
     connection
         .drive(&mut replica, options.step, all_stored)
         .await
-        .context("waiting for the host to store what was written")?;
+        .context("waiting for the host to store the records")?;
     connection.drop_silently(&mut replica);
     Ok(keys)
 }
@@ -275,7 +275,7 @@ async fn second_device(
     connection
         .sync_until_level(replica, options.step)
         .await
-        .context("waiting for the host to store a change and a delete")?;
+        .context("waiting for the host to store an edit and a deletion")?;
     connection.close(replica).await;
     progress(&Progress::ChangedAndDeleted {
         records: replica.records(None).len(),

@@ -44,13 +44,13 @@ impl<'a> Teller<'a> {
             Progress::Carried => {
                 writeln!(
                     out,
-                    "The host carries it, without its key: it reads nothing of it."
+                    "The host stores the space without its key, so it cannot read the content."
                 )
             }
             Progress::Connected { device: 1, node } => {
                 writeln!(
                     out,
-                    "A first device connected, and the host proved who it is."
+                    "A first device connected and verified the host's identity."
                 )?;
                 writeln!(out, "  host     {node}")
             }
@@ -66,30 +66,31 @@ impl<'a> Teller<'a> {
                 self.bar.finish_and_clear();
                 writeln!(
                     out,
-                    "It wrote {of} sealed records, and the host stored every one."
+                    "It wrote {of} encrypted records, and the host stored all of them."
                 )
             }
             Progress::FirstDeviceGone => {
-                writeln!(
-                    out,
-                    "The first device is gone, with everything that was on it."
-                )
+                writeln!(out, "The first device was discarded with all its data.")
             }
             Progress::SecondDeviceRead { records } => {
-                writeln!(out, "It has all {records} records, and opens them.")
+                writeln!(out, "It downloaded and decrypted all {records} records.")
             }
             Progress::ChangedAndDeleted { records } => writeln!(
                 out,
-                "It changed one record and deleted another; the host stored both. {records} left."
+                "It edited one record and deleted another; the host stored both changes. \
+                 {records} records remain."
             ),
             Progress::Bucket(objects) if objects.is_empty() => {
                 writeln!(
                     out,
-                    "The bucket is still empty: it follows the database a little later."
+                    "The bucket is still empty: backups are written shortly after each commit."
                 )
             }
             Progress::Bucket(objects) => {
-                writeln!(out, "The bucket, from which all of it can be rebuilt:")?;
+                writeln!(
+                    out,
+                    "Backup objects in the bucket, from which the space can be restored:"
+                )?;
                 for object in objects.iter().take(OBJECTS_NAMED) {
                     writeln!(out, "  {:>9}  {}", object.bytes, object.key)?;
                 }

@@ -39,10 +39,10 @@ pub(super) type Socket = WebSocketStream<Box<dyn Stream>>;
 #[derive(Debug, Error)]
 pub enum DialError {
     /// The connection couldn't be made, or broke.
-    #[error("connecting: {}", outbound::describe(.0))]
+    #[error("cannot connect: {}", outbound::describe(.0))]
     Io(io::Error),
     /// The upgrade was refused.
-    #[error("the host answered {status} to the upgrade")]
+    #[error("the host rejected the WebSocket upgrade with HTTP {status}")]
     Refused {
         /// The HTTP status.
         status: u16,
@@ -50,7 +50,7 @@ pub enum DialError {
         retry_after: Option<u64>,
     },
     /// The host closed before its welcome.
-    #[error("the host closed before its welcome{}", how_closed(*code, reason))]
+    #[error("the host closed the connection during the handshake{}", how_closed(*code, reason))]
     Closed {
         /// The close code, if there was one.
         code: Option<u16>,
@@ -58,7 +58,7 @@ pub enum DialError {
         reason: String,
     },
     /// Another node answers there than the pinned one.
-    #[error("expected the pinned node {pin}, found {found}")]
+    #[error("the host's identity does not match the pin: expected {pin}, found {found}")]
     Pin {
         /// The DID the URL is pinned to.
         pin: Box<Did>,
@@ -66,10 +66,10 @@ pub enum DialError {
         found: Box<Did>,
     },
     /// The node's challenge is none.
-    #[error("expected a challenge from another node than this client itself")]
+    #[error("the host sent an invalid challenge")]
     Challenge,
     /// The node's welcome doesn't prove that it is who its challenge says.
-    #[error("expected a welcome signed by the node of the challenge")]
+    #[error("the host's welcome is not signed by the node that sent the challenge")]
     Welcome,
     /// Nothing came in time.
     #[error("timed out waiting for {for_what}")]
@@ -78,7 +78,7 @@ pub enum DialError {
         for_what: &'static str,
     },
     /// The WebSocket protocol was broken.
-    #[error("the socket: {0}")]
+    #[error("WebSocket error: {0}")]
     WebSocket(#[source] Box<tungstenite::Error>),
 }
 
@@ -122,8 +122,8 @@ impl From<tungstenite::Error> for DialError {
 pub(super) fn how_closed(code: Option<u16>, reason: &str) -> String {
     match (code, reason) {
         (None, _) => String::new(),
-        (Some(code), "") => format!(", with {code}"),
-        (Some(code), reason) => format!(", with {code} {reason:?}"),
+        (Some(code), "") => format!(" (code {code})"),
+        (Some(code), reason) => format!(" (code {code}, {reason:?})"),
     }
 }
 
@@ -145,7 +145,7 @@ pub struct Caller<'a> {
 /// Dials and does the client's part of the handshake. What comes back is open; nothing was said on
 /// it yet.
 pub(super) async fn dial(url: &NodeUrl, caller: &Caller<'_>) -> Result<(Socket, Did), DialError> {
-    let mut socket = within(IO_TIMEOUT, "the upgrade", upgrade(url, caller)).await?;
+    let mut socket = within(IO_TIMEOUT, "the WebSocket upgrade", upgrade(url, caller)).await?;
     let did = caller.session.did();
     let pin = url.pin();
     let view = ClientView {

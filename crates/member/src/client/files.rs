@@ -20,7 +20,7 @@ pub enum FetchError {
     #[error(transparent)]
     Connection(#[from] ConnectionError),
     /// The host didn't give it. The connection goes on.
-    #[error("the host didn't give the file: {0}")]
+    #[error("cannot fetch the file from the host: {0}")]
     NotFetched(#[from] NotFetched),
 }
 

@@ -112,7 +112,7 @@ impl ConnectError {
 #[derive(Debug, Error)]
 pub enum ConnectionError {
     /// The host closed it.
-    #[error("the host closed{}", dial::how_closed(*code, reason))]
+    #[error("the host closed the connection{}", dial::how_closed(*code, reason))]
     Closed {
         /// The close code; `None` where the stream just ended.
         code: Option<u16>,
@@ -120,16 +120,16 @@ pub enum ConnectionError {
         reason: String,
     },
     /// The socket broke.
-    #[error("the socket: {0}")]
+    #[error("WebSocket error: {0}")]
     Broken(#[source] Box<tungstenite::Error>),
     /// What came couldn't be put on disk.
     #[error(transparent)]
     Journal(#[from] JournalError),
     /// The host asks and asks, and reads nothing.
-    #[error("over {MAX_QUEUED} bytes wait to be sent")]
+    #[error("the host is not reading: more than {MAX_QUEUED} bytes are queued")]
     Stuck,
     /// It didn't come in time. The connection goes on.
-    #[error("not in {} s; sync stands at {standing:?}", .waited.as_secs_f32())]
+    #[error("timed out after {} s ({standing})", .waited.as_secs_f32())]
     TimedOut {
         /// How long was waited.
         waited: Duration,

@@ -24,7 +24,7 @@ pub(crate) async fn connect(
     extra_roots: &[CertificateDer<'static>],
 ) -> io::Result<Box<dyn Stream>> {
     let no_host = || {
-        let expected = "expected a host name or an address in the URL";
+        let expected = "the URL has no host name or IP address";
         io::Error::new(io::ErrorKind::InvalidInput, expected)
     };
     let host = uri.host().ok_or_else(no_host)?;

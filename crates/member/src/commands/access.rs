@@ -18,10 +18,10 @@ use crate::replica::Replica;
 /// `holdfast member access`
 #[derive(Clone, Debug, Args)]
 pub struct AccessArgs {
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -135,7 +135,9 @@ fn roles(state: &State, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
     for (role, definitions) in &state.roles {
         let rivals = match definitions.len() {
             1 => String::new(),
-            some => format!(" ({some} rival definitions: it holds what all of them say)"),
+            some => {
+                format!(" ({some} conflicting definitions; only permissions common to all apply)")
+            }
         };
         writeln!(out, "  {}{rivals}", shown(role))?;
         for definition in definitions {
@@ -158,7 +160,7 @@ fn define(definition: &RoleState, out: &mut (dyn Write + Send)) -> anyhow::Resul
         )?;
     }
     for nested in &definition.nests {
-        writeln!(out, "    all that {} may", plain(nested))?;
+        writeln!(out, "    includes the permissions of {}", plain(nested))?;
     }
     if let Some(by) = &definition.by {
         writeln!(out, "    defined by {by}")?;
@@ -184,11 +186,15 @@ fn keys(state: &State, replica: &Replica, out: &mut (dyn Write + Send)) -> anyho
     for (place, key) in state.keys.iter().enumerate() {
         let held = key.key_id.as_str();
         let held = held.and_then(|key_id| replica.space().held_key(key_id));
-        let held = if held.is_some() { "held" } else { "not held" };
+        let held = if held.is_some() {
+            "on this device"
+        } else {
+            "not on this device"
+        };
         let is_last = place + 1 == state.keys.len();
         let current = if is_last { ", current" } else { "" };
         let malformed = match malformed.contains(&key.event) {
-            true => ", malformed: it opens no earlier keys and calls for another change",
+            true => ", malformed: earlier keys cannot be decrypted, so change the key again",
             false => "",
         };
         writeln!(out, "  {}  {held}{current}{malformed}", shown(&key.key_id))?;
@@ -207,7 +213,7 @@ fn own_keys_of(replica: &Replica) -> BTreeSet<String> {
 }
 
 fn own_keys(replica: &Replica, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
-    heading(out, "This account signs with", false)?;
+    heading(out, "Signing keys of this account", false)?;
     let device = replica.device().did().to_string();
     for key in own_keys_of(replica) {
         let this = if key == device { "  (this device)" } else { "" };
@@ -260,7 +266,7 @@ fn taken_back(replica: &Replica, out: &mut (dyn Write + Send)) -> anyhow::Result
         for (key, collection, from, _) in forks {
             writeln!(
                 out,
-                "  {}  {} from place {from}",
+                "  {}  {} from position {from}",
                 shown(&key),
                 shown(&collection)
             )?;
@@ -277,7 +283,7 @@ fn heading(out: &mut (dyn Write + Send), heading: &str, is_none: bool) -> anyhow
 /// A role an account has. One may be called `founder`, and makes nobody one.
 fn role_shown(role: &Text) -> String {
     match *role == "founder" {
-        true => "founder (a role of that name)".to_owned(),
+        true => "founder (role name only)".to_owned(),
         false => shown(role),
     }
 }

@@ -18,7 +18,7 @@ use crate::space::SpaceError;
 /// `holdfast member init`
 #[derive(Clone, Debug, Args)]
 pub struct InitArgs {
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -26,13 +26,12 @@ pub struct InitArgs {
 /// `holdfast member join`
 #[derive(Clone, Debug, Args)]
 pub struct JoinArgs {
-    /// The file with the card another device wrote with `holdfast member card`, or with an invite;
-    /// or the invite itself, by itself or in a link.
+    /// A card file written by `holdfast member card`, or an invite as text, a link or a file.
     pub card: PathBuf,
-    /// A host to sync the space with, besides those on the card or in the invite.
+    /// Node URL of a host to sync with, in addition to those in the card or invite.
     #[arg(long)]
     pub node: Vec<String>,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -109,7 +108,7 @@ fn join_by_invite(
             return Err(error.context(args.card.display().to_string()));
         }
         Err(error) if invite.len() < SHORTER_THAN_AN_INVITE => {
-            return Err(error.context(format!("{invite:?} is no file that is there")));
+            return Err(error.context(format!("file {invite:?} not found")));
         }
         Err(error) => return Err(error),
     };
@@ -160,7 +159,7 @@ fn tell_known(entry: &SpaceEntry, json: bool, out: &mut (dyn Write + Send)) -> a
     }
     writeln!(
         out,
-        "This member has {:?} already; what was new of its keys and hosts is kept (keys now: {keys}).",
+        "Already a member of {:?}; merged any new keys and hosts (keys: {keys}).",
         name(entry)
     )?;
     Ok(writeln!(out, "Next: `holdfast member sync`")?)
@@ -195,7 +194,7 @@ fn folder_of(path: &Path, account: Option<Account>) -> anyhow::Result<MemberFold
             let is_other = account.is_some_and(|other| other.did() != folder.account().did());
             if is_other {
                 anyhow::bail!(
-                    "the card is another account's, and {} has one: join from another --folder",
+                    "the card belongs to a different account than {}: join with another --folder",
                     path.display()
                 );
             }
@@ -218,12 +217,12 @@ fn tell(
         ]);
         return print_json(out, &made);
     }
-    writeln!(out, "A new member lives in {}", path.display())?;
+    writeln!(out, "Created an account and a device in {}", path.display())?;
     writeln!(out, "  account  {account}")?;
     writeln!(out, "  device   {device}")?;
     writeln!(
         out,
-        "Whoever reads that folder is this member. Next: `holdfast member found <name>`"
+        "Keep this folder private: it contains the account's keys. Next: `holdfast member found <name>`"
     )?;
     Ok(())
 }

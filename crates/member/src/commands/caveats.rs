@@ -18,14 +18,14 @@ pub(super) fn of_role(state: &State, grants: &[Grant<'_>], nests: &[&str]) -> Ve
     });
     let unchecked = unchecked.map(|command| {
         format!(
-            "No peer checks {command}: it means what an app makes of it. Those peers check are {}",
+            "Peers do not enforce {command}, so only apps can give it a meaning. They enforce {}",
             COMMANDS.join(", ")
         )
     });
     let unknown = nests.iter();
     let unknown = unknown.filter(|role| !state.roles.contains_key(&Text::from(**role)));
     let unknown = unknown.map(|role| {
-        format!("There is no role {role} yet: nesting it gives nothing until it is defined")
+        format!("The role {role} is not defined yet, so nesting it has no effect for now")
     });
     unchecked.chain(unknown).collect()
 }
@@ -34,7 +34,7 @@ pub(super) fn of_role(state: &State, grants: &[Grant<'_>], nests: &[&str]) -> Ve
 pub(super) fn of_assigning(state: &State, account: &Did, role: &str) -> Option<String> {
     let roles = state.assigned.get(&Text::from(account.to_string()))?;
     let has = roles.contains_key(&Text::from(role));
-    has.then(|| format!("That account had the role {role} before this"))
+    has.then(|| format!("The account already had the role {role}"))
 }
 
 /// That the last founder goes.
@@ -42,8 +42,8 @@ pub(super) fn of_founder_going(state: &State, account: &Did) -> Option<String> {
     let account = Text::from(account.to_string());
     let is_last = state.founders.iter().all(|founder| *founder == account);
     (is_last && !state.founders.is_empty()).then(|| {
-        "That was the last founder: what no role grants nobody may do here any more, and nobody \
-         becomes a founder again (03 §2.1). A space that succeeds this one is the way on"
+        "The space has no founders left, and none can be added. Actions that no role grants are \
+         no longer possible, except in a successor space"
             .to_owned()
     })
 }
@@ -56,13 +56,14 @@ pub(super) fn of_revoking(replica: &Replica, key: &Did, account: &Did) -> Option
         .revoked(key, account)
         .is_empty();
     if is_revoked {
-        return Some("That key was revoked before this".to_owned());
+        return Some("The key was already revoked".to_owned());
     }
     let key_text = key.to_string();
     let mut held = replica.holdings().versions();
     let signed = held.any(|version| version.author().as_str() == Some(&*key_text));
     (!signed && *key != replica.device().did()).then(|| {
-        "Nothing signed with that key is held here: see that it is the one that is meant".to_owned()
+        "This device has no versions signed with that key; check that it is the right one"
+            .to_owned()
     })
 }
 

@@ -78,7 +78,7 @@ impl Changing {
 pub(super) fn explained<T>(written: Result<T, WriteError>) -> anyhow::Result<T> {
     match written {
         Err(error @ WriteError::LineUnknown) => {
-            Err(error).context("`holdfast member sync` gives this device a fresh key")
+            Err(error).context("run `holdfast member sync` to give this device a new key")
         }
         Err(
             error @ (WriteError::ChangeRefused(_)
@@ -86,10 +86,12 @@ pub(super) fn explained<T>(written: Result<T, WriteError>) -> anyhow::Result<T> 
             | WriteError::NotMember
             | WriteError::NotGranted { .. }),
         ) => bail!(
-            "{error}. Nothing was written. `holdfast member access` shows who may do what, as far as this device knows"
+            "{error}. Nothing was written. Run `holdfast member access` to see the permissions \
+             known to this device"
         ),
         Err(error @ WriteError::Space(SpaceError::CurrentKeyMissing)) => bail!(
-            "{error}. Nothing was written. A sync brings it where a box for this member is there; an invite or a card of another member, given to `holdfast member join`, brings it too"
+            "{error}. Nothing was written. Run `holdfast member sync` to fetch it, or pass \
+             another member's invite or card to `holdfast member join`"
         ),
         other => Ok(other?),
     }
@@ -119,7 +121,7 @@ pub(super) fn tell_written(
     }
     writeln!(
         out,
-        "It is on this device. `holdfast member sync` brings it to the hosts."
+        "Saved locally. Run `holdfast member sync` to upload it."
     )?;
     Ok(())
 }
@@ -134,7 +136,7 @@ pub(super) fn tell_key_due(replica: &Replica, out: &mut (dyn Write + Send)) -> a
     if is_for_this_account {
         writeln!(
             out,
-            "The space's key is due for a change, as who lost their place still has it: `holdfast member key change`"
+            "A former member still has the space's key. Rotate it with `holdfast member key change`."
         )?;
     }
     Ok(())
@@ -150,13 +152,13 @@ pub(super) fn account(folder: &MemberFolder, given: &str) -> anyhow::Result<Did>
 
 /// A key as a person gives it.
 pub(super) fn did(given: &str) -> anyhow::Result<Did> {
-    Did::parse(given).with_context(|| format!("expected a DID as did:key:zDn…, got {given:?}"))
+    Did::parse(given).with_context(|| format!("expected a DID such as did:key:zDn…, got {given:?}"))
 }
 
 /// A space's id as a person gives it.
 pub(super) fn space_id(given: &str) -> anyhow::Result<ContentId> {
     match ContentId::parse(given) {
         Ok(id) => Ok(id),
-        Err(_) => bail!("expected the whole id of a space, b and 52 characters, got {given:?}"),
+        Err(_) => bail!("expected a full space id (`b` followed by 52 characters), got {given:?}"),
     }
 }

@@ -15,13 +15,13 @@ use crate::folder::MemberFolder;
 /// `holdfast member define`
 #[derive(Clone, Debug, Args)]
 pub struct DefineCollectionArgs {
-    /// The definition as JSON, with its `name`, `version` and `schema`, or `-` to read it from
-    /// standard input. It replaces what was said of the collection before.
+    /// The definition as JSON with `name`, `version` and `schema`, or `-` to read standard input.
+    /// Replaces any earlier definition.
     pub definition: String,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -35,7 +35,7 @@ pub(super) fn define(
     let name = given.as_object().and_then(|it| it.get("name")?.as_str());
     let name = name.unwrap_or_default().to_owned();
     read_definition(&format!("{DEFINITION_KEY}{name}"), &given)
-        .context("expected the definition of a collection")?;
+        .context("invalid collection definition")?;
     let definition = given.into_object().unwrap_or_default();
     let mut changing = Changing::open(folder, &args.which)?;
     let deed = Deed("Defined", "defining", name);

@@ -75,7 +75,7 @@ impl Errand {
                 replica.send_less();
             }
             progress.say(&format!(
-                "{error}; dialling again in {:.0} s",
+                "{error}; reconnecting in {:.0} s",
                 wait.as_secs_f64()
             ))?;
             tokio::time::sleep(wait).await;
@@ -118,9 +118,12 @@ fn explained(error: FetchError) -> anyhow::Error {
     };
     let seconds = waited.as_secs();
     match standing {
-        Standing::Unacknowledged(_) => anyhow!("it didn't store the record in {seconds} s"),
+        Standing::Unacknowledged(_) => {
+            anyhow!("the host did not store the record within {seconds} s")
+        }
         _ => anyhow!(
-            "it fetched nothing of the file for {seconds} s; a subscription may be full, which `holdfast member host status` says"
+            "the host fetched no data for {seconds} s; the subscription may be over quota, see \
+             `holdfast member host status`"
         ),
     }
 }

@@ -26,29 +26,29 @@ use crate::replica::Replica;
 /// `holdfast member file …`
 #[derive(Clone, Debug, Subcommand)]
 pub enum FileCommand {
-    /// Write a new record with a file, and stay until every host of the space has fetched the file.
+    /// Create a record with an attached file, and wait until every host has stored the file.
     ///
-    /// A host has it once it gives the file's chunk list, for which it is asked every two seconds.
+    /// Each host is polled every two seconds until it serves the file's chunk list.
     Put(PutArgs),
-    /// Write the file of a record to disk: fetched from a host, where it isn't here, and checked.
+    /// Download and verify a record's file, and save it to disk.
     Get(GetArgs),
 }
 
 /// `holdfast member file put`
 #[derive(Clone, Debug, Args)]
 pub struct PutArgs {
-    /// The file. What goes out is sealed under a key that only its record has.
+    /// The file to upload. It is encrypted with a key that is stored in its record.
     pub path: PathBuf,
     /// The collection of the record.
     #[arg(long, default_value = "app.file")]
     pub collection: String,
-    /// Seconds after which a host that fetches nothing of the file is given up.
+    /// Give up on a host after this many seconds without progress.
     #[arg(long, default_value_t = 60)]
     pub timeout: u64,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -56,24 +56,23 @@ pub struct PutArgs {
 /// `holdfast member file get`
 #[derive(Clone, Debug, Args)]
 pub struct GetArgs {
-    /// The record's key, or how it ends.
+    /// The record's key, or a unique suffix of it.
     pub key: String,
-    /// Where to write the file. Cut off, the same command goes on where it was.
+    /// Output path. Repeat the command to resume an interrupted download.
     pub out: PathBuf,
-    /// Only these bytes of it, the first being 0, both ends included: 0-999, or 1000- for all from
-    /// there on. No more is fetched than the chunks that have them.
+    /// Download only this inclusive, zero-based byte range, such as 0-999 or 1000-.
     #[arg(long, value_parser = read_range)]
     pub range: Option<ByteRange>,
-    /// Which file, where the record has several: its id, or how that begins.
+    /// File id or id prefix, if the record has several files.
     #[arg(long)]
     pub file: Option<String>,
-    /// Seconds after which a host that gives nothing of the file is given up.
+    /// Give up on a host after this many seconds without progress.
     #[arg(long, default_value_t = 60)]
     pub timeout: u64,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -107,7 +106,7 @@ async fn put(
     let content = File::open(&args.path).with_context(|| args.path.display().to_string())?;
     if sealed_size(content.metadata()?.len()) > MAX_FILE_SIZE {
         bail!(
-            "{} is longer than a file may be: 2 GiB",
+            "{} exceeds the maximum file size of 2 GiB",
             args.path.display()
         );
     }
@@ -137,7 +136,7 @@ async fn put(
         }
         drop(progress);
         if !args.json && kept_by.last() == Some(&node) {
-            writeln!(out, "Kept by {}", plain(node))?;
+            writeln!(out, "Stored on {}", plain(node))?;
         }
     }
     if args.json {
@@ -155,7 +154,7 @@ async fn put(
         return Ok(());
     }
     bail!(
-        "{} of {} hosts don't have the file yet, and fetch it while `holdfast member sync --watch` runs. {}",
+        "{} of {} hosts do not have the file yet; run `holdfast member sync --watch` to let them fetch it. {}",
         failed.len(),
         nodes.len(),
         failed.join(". ")
@@ -168,7 +167,7 @@ async fn get(
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
     if fs::exists(&args.out)? {
-        bail!("{} is there already", args.out.display());
+        bail!("{} already exists", args.out.display());
     }
     let mut entry = args.which.find(folder)?;
     let mut replica = folder.replica(&entry)?;
@@ -205,7 +204,7 @@ async fn get(
         }
         if !is_here {
             bail!(
-                "no host gave all of it; what came is kept, and the same command goes on from there. {}",
+                "no host provided the complete file; run the same command again to resume. {}",
                 failed.join(". ")
             );
         }
@@ -230,7 +229,7 @@ fn nodes(entry: &SpaceEntry, replica: &Replica) -> anyhow::Result<Vec<String>> {
     let mut nodes = entry.nodes.clone();
     nodes.extend(invited_nodes(entry, replica));
     match nodes.is_empty() {
-        true => bail!("this space has no host yet: give one with `holdfast member sync --node`"),
+        true => bail!("this space has no host: add one with `holdfast member sync --node`"),
         false => Ok(nodes),
     }
 }
@@ -251,8 +250,8 @@ fn find_file(replica: &Replica, key: &str, id: Option<&str>) -> anyhow::Result<S
     }
     match (files.pop(), files.is_empty()) {
         (Some(file), true) => Ok(file),
-        (None, _) => bail!("the record has no such file that opens with what its content says"),
-        _ => bail!("the record has several files: say which with --file and how its id begins"),
+        (None, _) => bail!("the record has no matching file that can be decrypted"),
+        _ => bail!("the record has several files: select one with --file and an id prefix"),
     }
 }
 
@@ -289,14 +288,17 @@ fn read_range(text: &str) -> Result<ByteRange, String> {
         };
         Some(ByteRange { first, last })
     };
-    read().ok_or_else(|| "expected a range of bytes, as 0-999 or 1000-".to_owned())
+    read().ok_or_else(|| "expected a byte range such as 0-999 or 1000-".to_owned())
 }
 
 impl ByteRange {
     /// As offsets in a file with so many bytes; what is past its end is left out.
     fn within(self, length: u64) -> anyhow::Result<Range<u64>> {
         if self.first >= length {
-            bail!("the file has {length} bytes, none at {}", self.first);
+            bail!(
+                "the file has {length} bytes, so offset {} is out of range",
+                self.first
+            );
         }
         let end = self.last.map_or(length, |last| last.saturating_add(1));
         Ok(self.first..end.min(length))

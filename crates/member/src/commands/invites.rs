@@ -23,9 +23,9 @@ use crate::space::{Space, SpaceError};
 /// `holdfast member invite`
 #[derive(Clone, Debug, Subcommand)]
 pub enum InviteCommand {
-    /// Open an invite to a role, and print it. Whoever has it joins, until it is closed.
+    /// Create and print an invite for a role. Anyone who has it can join until it is closed.
     Open(OpenArgs),
-    /// Print an invite to read: it lets nobody write, and can't be closed.
+    /// Print a view-only invite. It cannot be closed.
     View(ViewArgs),
     /// Close an invite.
     Close(CloseArgs),
@@ -34,12 +34,12 @@ pub enum InviteCommand {
 /// `holdfast member invite open`
 #[derive(Clone, Debug, Args)]
 pub struct OpenArgs {
-    /// The role it gives.
+    /// The role that the invite grants.
     pub role: String,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -47,10 +47,10 @@ pub struct OpenArgs {
 /// `holdfast member invite view`
 #[derive(Clone, Debug, Args)]
 pub struct ViewArgs {
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -58,12 +58,12 @@ pub struct ViewArgs {
 /// `holdfast member invite close`
 #[derive(Clone, Debug, Args)]
 pub struct CloseArgs {
-    /// The invite, or its key as `holdfast member access` shows it.
+    /// The invite, or its key as listed by `holdfast member access`.
     pub invite: String,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -90,7 +90,11 @@ fn open(
     let key = invite_key(&secret).did().to_string();
     let invitation = invitation(&mut changing, Some(&args.role))?;
     let write = access::invite(&key, &args.role, true);
-    let deed = Deed("Opened", "opening", format!("an invite to {}", args.role));
+    let deed = Deed(
+        "Opened",
+        "opening",
+        format!("an invite for the role {}", args.role),
+    );
     let version = deed.explained(changing.replica.write(write, UnixTime::now()))?;
     let invite = encode_invite(&invitation, Some(&secret));
     if args.json {
@@ -102,9 +106,9 @@ fn open(
         ]);
         return print_json(out, &opened);
     }
-    let done = format!("Opened an invite to {}, whose key is {key}", args.role);
+    let done = format!("Opened an invite for the role {} with key {key}", args.role);
     tell_written(&done, &[version], false, out)?;
-    writeln!(out, "Whoever has this joins, so it is a secret:")?;
+    writeln!(out, "Keep this invite secret; anyone who has it can join:")?;
     writeln!(out, "{invite}")?;
     Ok(())
 }
@@ -120,7 +124,10 @@ fn view(
         return print_json(out, &Object::from([("invite", invite)]));
     }
     if changing.entry.space.is_private() {
-        writeln!(out, "Whoever has this reads the space, so it is a secret:")?;
+        writeln!(
+            out,
+            "Keep this invite secret; anyone who has it can read the space:"
+        )?;
     }
     writeln!(out, "{invite}")?;
     Ok(())
@@ -166,15 +173,15 @@ fn close(
             let invite = Invite::parse(invite_in(given))
                 .and_then(|invite| check_invitation(invite, UnixTime::now().seconds()));
             let invite = invite.context(
-                "expected an invite, or its key as `holdfast member access` shows it, did:key:zDn…",
+                "expected an invite, or its key (did:key:zDn…) as listed by `holdfast member access`",
             )?;
             ensure!(
                 invite.space.id() == changing.entry.space.id(),
-                "that invite is to another space"
+                "the invite is for a different space"
             );
             let Some(secret) = invite.secret else {
                 bail!(
-                    "that invite lets nobody write, and can't be closed: only a key change ends it"
+                    "a view-only invite cannot be closed: revoke it with `holdfast member key change`"
                 );
             };
             invite_key(&secret).did().to_string()
@@ -182,14 +189,18 @@ fn close(
     };
     let state = changing.replica.gatekeeper().history().current();
     let Some(opened) = state.invites.get(&Text::from(key.as_str())) else {
-        bail!("no invite with the key {key} is known here: `holdfast member access` lists them");
+        bail!("unknown invite key {key}: run `holdfast member access` to list invites");
     };
     if !opened.open {
-        let caveat = "That invite was closed before this".to_owned();
+        let caveat = "The invite was already closed".to_owned();
         changing.caveats.push(caveat);
     }
     let role = opened.role.as_str().unwrap_or_default().to_owned();
-    let deed = Deed("Closed", "closing", format!("the invite {key} to {role}"));
+    let deed = Deed(
+        "Closed",
+        "closing",
+        format!("the invite {key} for the role {role}"),
+    );
     let write = access::invite(&key, &role, false);
     changing.make(&deed, write, args.json, out)
 }
@@ -210,7 +221,7 @@ pub(super) fn entry_of(text: &str) -> anyhow::Result<SpaceEntry> {
     let invitation = Invite::parse(invite_in(text))
         .and_then(|invite| check_invitation(invite, UnixTime::now().seconds()));
     let invitation = invitation.context(
-        "expected a space card's file, or an invite: by itself, in a file, or behind `invite=` in a link",
+        "expected a space card file or an invite (as text, in a file, or in a link after `invite=`)",
     )?;
     let nodes = invitation.nodes.iter();
     let nodes = nodes.filter_map(|url| Some(pinned(url, url.pin()?)));
@@ -248,8 +259,8 @@ pub(super) fn tell_invited(
         writeln!(out, "  host     {}", plain(node))?;
     }
     let then = match entry.invite_secret {
-        Some(_) => "which joins once the invite has come",
-        None => "and the space can be read",
+        Some(_) => "which completes the join once the invite has synced",
+        None => "which downloads the space for reading",
     };
     match entry.nodes.is_empty() && entry.invited_nodes.is_empty() {
         true => writeln!(

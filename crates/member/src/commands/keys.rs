@@ -17,9 +17,9 @@ use crate::{access, cutoff};
 /// `holdfast member key`
 #[derive(Clone, Debug, Subcommand)]
 pub enum KeyCommand {
-    /// Change a private space's key, and seal the new one to every reader.
+    /// Rotate a private space's key and share the new key with every reader.
     Change(ChangeArgs),
-    /// Seal the current key to the readers that have none; a sync does it too.
+    /// Share the current key with readers that lack it. `sync` also does this.
     Share(ChangeArgs),
     /// Revoke one of this account's keys, such as a lost device's, in a space.
     Revoke(RevokeArgs),
@@ -28,15 +28,15 @@ pub enum KeyCommand {
 /// `holdfast member key revoke`
 #[derive(Clone, Debug, Args)]
 pub struct RevokeArgs {
-    /// The key's DID: a device's.
+    /// The DID of the device key to revoke.
     pub key: String,
-    /// Leave nothing standing that the key signed, as where a thief had it.
+    /// Also withdraw everything that the key has signed, for example after a theft.
     #[arg(long)]
     pub without_cutoff: bool,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -69,7 +69,7 @@ fn change(
     if without > 0 {
         writeln!(
             out,
-            "Readers without a box yet: {without}. They get one at a sync after they published a member key."
+            "Readers without the new key: {without}. They receive it at a sync after they publish a member key."
         )?;
     }
     tell_key_due(&changing.replica, out)
@@ -84,7 +84,7 @@ fn share(
     let written = explained(changing.replica.share_key(UnixTime::now()))?;
     let done = match written.len() {
         0 => "Every reader that has published a member key has the current key.".to_owned(),
-        some => format!("Sealed the current key to {some} more readers"),
+        some => format!("Shared the current key with {some} more readers"),
     };
     if written.is_empty() && !args.json {
         writeln!(out, "{done}")?;
@@ -103,10 +103,10 @@ fn revoke(
     let account = folder.account().did();
     if let Some(owner) = caveats::owner_of(&changing.replica, &key, &account) {
         bail!(
-            "expected a key of this account's, and {key} is {}: a revoke reaches nothing of another account",
+            "only this account's keys can be revoked, and {key} is {}",
             match owner == key {
                 true => "another account".to_owned(),
-                false => format!("one of {owner}"),
+                false => format!("a key of {owner}"),
             }
         );
     }
@@ -126,7 +126,7 @@ fn revoke(
         if !args.json {
             writeln!(
                 out,
-                "That was this device's key; it goes on under a fresh one."
+                "That was this device's key; the device now uses a new one."
             )?;
         }
     }

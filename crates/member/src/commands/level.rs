@@ -91,8 +91,8 @@ pub(super) async fn level(
     let refused = replica.sync().unacknowledged(&node).len();
     connection.close(replica).await;
     level.with_context(|| match refused {
-        0 => "the host and this device don't hold the same yet".to_owned(),
-        some => format!("the host didn't acknowledge {some} versions of this device"),
+        0 => "the sync with the host did not complete".to_owned(),
+        some => format!("the host did not acknowledge {some} versions from this device"),
     })?;
     let wrote = done.written.len();
     Ok(Synced {
@@ -161,7 +161,7 @@ pub(super) fn renew(
     replica.use_device(folder.device());
     writeln!(
         out,
-        "A copy of this device wrote under its key; it goes on under a fresh one."
+        "A copy of this device used the same key; this device now uses a new one."
     )?;
     Ok(())
 }

@@ -18,13 +18,13 @@ use crate::{cutoff, forks};
 pub struct RemoveArgs {
     /// The account's DID.
     pub account: String,
-    /// Leave nothing standing that the account wrote without having seen this.
+    /// Also withdraw everything that the account wrote before seeing this change.
     #[arg(long)]
     pub without_cutoff: bool,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -32,10 +32,10 @@ pub struct RemoveArgs {
 /// `holdfast member leave`, `step-down` and `prove-forks`
 #[derive(Clone, Debug, Args)]
 pub struct ChangeArgs {
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -43,12 +43,12 @@ pub struct ChangeArgs {
 /// `holdfast member succeed`
 #[derive(Clone, Debug, Args)]
 pub struct SucceedArgs {
-    /// The id of the space that succeeds this one, founded with `--succeeds`.
+    /// The id of the successor space, created with `found --succeeds`.
     pub successor: String,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -62,7 +62,7 @@ pub(super) fn remove(
     let account = account(folder, &args.account)?;
     ensure!(
         account != folder.account().did(),
-        "that is this member's own account: `holdfast member leave`"
+        "cannot remove your own account: use `holdfast member leave`"
     );
     let cutoff = match args.without_cutoff {
         true => Default::default(),
@@ -86,7 +86,7 @@ pub(super) fn leave(
             .readers()
             .iter()
             .any(|reader| *reader != account),
-        "nobody else is in this space, so there is nobody to tell (03 §6.2)"
+        "cannot leave a space that has no other members"
     );
     let state = changing.replica.gatekeeper().history().current();
     let caveat = caveats::of_founder_going(&state, &account);
@@ -122,9 +122,9 @@ pub(super) fn succeed(
     let successor = space_id(&args.successor)?;
     ensure!(
         successor != changing.entry.space.id(),
-        "expected the id of another space than this one, to succeed it"
+        "a space cannot be its own successor"
     );
-    let deed = Deed("Named", "naming", format!("{successor} a successor"));
+    let deed = Deed("Named", "naming", format!("{successor} as successor"));
     changing.make(&deed, access::succeed(successor), args.json, out)
 }
 
@@ -137,10 +137,7 @@ pub(super) fn prove_forks(
     let found = forks::unproven(&changing.replica);
     if found.is_empty() {
         if !args.json {
-            writeln!(
-                out,
-                "No key's line is forked here that isn't proven so already."
-            )?;
+            writeln!(out, "No unproven forks found.")?;
         }
         return Ok(());
     }
@@ -149,7 +146,7 @@ pub(super) fn prove_forks(
         .iter()
         .map(|fork| {
             let (writer, collection, from) = (fork.writer, &fork.collection, fork.from);
-            format!("Proved that {writer} forked its line of {collection} at place {from}")
+            format!("Proved that {writer} forked its line in {collection} at position {from}")
         })
         .collect();
     tell_written(&told.join("; "), &proofs, args.json, out)

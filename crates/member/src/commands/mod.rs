@@ -46,10 +46,10 @@ pub use roles::{AssignArgs, DefineArgs, LeaveRoleArgs, RoleCommand, UnassignArgs
 pub use spaces::{CardArgs, FoundArgs, SpaceArgs, SpacesArgs};
 pub use syncing::{SyncArgs, node_url};
 
-/// Plays a member of a space: founds spaces, writes records, syncs them with a host.
+/// A command-line client: create spaces, write records and sync them with a host.
 #[derive(Clone, Debug, Args)]
 pub struct MemberArgs {
-    /// The member's folder. Whoever reads it is the member.
+    /// Folder with the member's keys and data. Keep it private.
     #[arg(
         long,
         global = true,
@@ -57,50 +57,50 @@ pub struct MemberArgs {
         env = "HOLDFAST_MEMBER"
     )]
     pub folder: PathBuf,
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: MemberCommand,
 }
 
-/// What a member does.
+/// Subcommands of `holdfast member`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum MemberCommand {
-    /// Make an account and a device.
+    /// Create an account and a device.
     Init(InitArgs),
-    /// Found a space.
+    /// Create a space.
     Found(FoundArgs),
-    /// List the spaces this member is in.
+    /// List this member's spaces.
     Spaces(SpacesArgs),
-    /// Show a space as a host is given it: without its key.
+    /// Print a space's constitution, without its key, for `holdfast carry add`.
     Space(SpaceArgs),
-    /// Write a new record.
+    /// Create a record.
     Write(WriteArgs),
-    /// Write a record anew.
+    /// Replace a record's content.
     Edit(EditArgs),
     /// Delete a record.
     Delete(DeleteArgs),
     /// List the records of a space.
     List(ListArgs),
-    /// Write a record with a file, or read the file of one.
+    /// Upload and download files attached to records.
     #[command(subcommand)]
     File(FileCommand),
-    /// Define a collection, or define it anew. `delete collection:<name>` ends a definition.
+    /// Define or redefine a collection. `delete collection:<name>` removes a definition.
     Define(DefineCollectionArgs),
-    /// Bring a space level with its hosts.
+    /// Sync a space with its hosts.
     Sync(SyncArgs),
-    /// Have hosts carry this account's spaces.
+    /// Manage this account's hosts and subscriptions.
     #[command(subcommand)]
     Host(HostCommand),
-    /// Write a space card, with which another device joins.
+    /// Write a space card that lets another device join.
     Card(CardArgs),
-    /// Join a space by its card, or by an invite.
+    /// Join a space with a card or an invite.
     Join(JoinArgs),
-    /// Show who may do what in a space.
+    /// Show a space's members, roles, invites and keys.
     Access(AccessArgs),
-    /// Define roles, and say who has them.
+    /// Define and assign roles.
     #[command(subcommand)]
     Role(RoleCommand),
-    /// Invite to a space.
+    /// Create and close invites.
     #[command(subcommand)]
     Invite(InviteCommand),
     /// Remove an account from a space.
@@ -109,16 +109,16 @@ pub enum MemberCommand {
     Leave(ChangeArgs),
     /// Step down as a founder of a space.
     StepDown(ChangeArgs),
-    /// Change a space's key, or revoke a key of this account.
+    /// Rotate or share a space's key, or revoke a device key.
     #[command(subcommand)]
     Key(KeyCommand),
-    /// Name the relays where a space's members meet.
+    /// Set a space's relays.
     Relays(RelaysArgs),
-    /// Name the nodes that keep a space whole.
+    /// Set a space's keepers, the nodes that store a full copy.
     Keepers(KeepersArgs),
-    /// Name a space that succeeds another.
+    /// Declare a space's successor.
     Succeed(SucceedArgs),
-    /// Prove that keys forked their lines, where they did: what they signed there counts no more.
+    /// Publish proofs for keys that forked their lines, which withdraws the forked versions.
     ProveForks(ChangeArgs),
 }
 
@@ -161,7 +161,9 @@ pub async fn run(args: MemberArgs, out: &mut (dyn Write + Send)) -> anyhow::Resu
 fn open(folder: &std::path::Path) -> anyhow::Result<MemberFolder> {
     match MemberFolder::open(folder) {
         Err(error @ FolderError::NoAccount(_)) => {
-            bail!("{error}: make one with `holdfast member init`, or join a space with a card")
+            bail!(
+                "{error}: create one with `holdfast member init`, or join a space with `holdfast member join`"
+            )
         }
         other => Ok(other?),
     }
@@ -170,7 +172,7 @@ fn open(folder: &std::path::Path) -> anyhow::Result<MemberFolder> {
 /// Which space a command is about.
 #[derive(Clone, Debug, Default, Args)]
 pub struct WhichSpace {
-    /// The space's id, or how it begins; not needed where the member is in one space only.
+    /// The space's id, or a unique prefix of it. Optional if the member has only one space.
     #[arg(long)]
     pub space: Option<String>,
 }
@@ -188,13 +190,14 @@ impl WhichSpace {
         match (spaces.pop(), spaces.is_empty()) {
             (Some(entry), true) => Ok(entry),
             (None, _) if self.space.is_some() => bail!(
-                "this member is in no space whose id is or begins with that: `holdfast member spaces` lists them"
+                "no space matches that id or prefix: run `holdfast member spaces` to list them"
             ),
             (None, _) => bail!(
-                "this member is in no space yet: `holdfast member found <name>` or `holdfast member join <card>`"
+                "this member has no spaces yet: run `holdfast member found <name>` or `holdfast \
+                 member join <card>`"
             ),
             _ => bail!(
-                "this member is in several spaces: say which with --space (`holdfast member spaces` lists them)"
+                "this member has several spaces: select one with --space (`holdfast member spaces` lists them)"
             ),
         }
     }

@@ -15,16 +15,16 @@ use crate::folder::MemberFolder;
 /// `holdfast member relays`
 #[derive(Clone, Debug, Args)]
 pub struct RelaysArgs {
-    /// The relays, at most 8, as wss://relay.example: they replace those named before.
+    /// Up to 8 relay URLs, such as wss://relay.example. Replaces the current list.
     #[arg(required_unless_present = "none")]
     pub relay: Vec<String>,
-    /// Name none.
+    /// Clear the list.
     #[arg(long, conflicts_with = "relay")]
     pub none: bool,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -32,20 +32,20 @@ pub struct RelaysArgs {
 /// `holdfast member keepers`
 #[derive(Clone, Debug, Args)]
 pub struct KeepersArgs {
-    /// The nodes, at most 16, each its DID or its DID and a name, as did:key:zDn…=attic: they
-    /// replace those named before.
+    /// Up to 16 node DIDs, each with an optional name, such as did:key:zDn…=attic. Replaces the
+    /// current list.
     #[arg(required_unless_present = "none")]
     pub keeper: Vec<String>,
-    /// How many of them a write should reach, 1 to 16.
+    /// Number of keepers that a write should reach, 1 to 16.
     #[arg(long)]
     pub copies: Option<u8>,
-    /// Name none.
+    /// Clear the list.
     #[arg(long, conflicts_with = "keeper")]
     pub none: bool,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -57,12 +57,13 @@ pub(super) fn relays(
 ) -> anyhow::Result<()> {
     let texts: Vec<Text> = args.relay.iter().map(|url| url.as_str().into()).collect();
     for (url, text) in args.relay.iter().zip(&texts) {
-        check_relays(std::slice::from_ref(text)).with_context(|| format!("the relay {url:?}"))?;
+        check_relays(std::slice::from_ref(text))
+            .with_context(|| format!("cannot use the relay {url:?}"))?;
     }
-    check_relays(&texts).context("the relays")?;
+    check_relays(&texts).context("invalid relay list")?;
     let mut changing = Changing::open(folder, &args.which)?;
     let urls: Vec<&str> = args.relay.iter().map(String::as_str).collect();
-    let deed = Deed("Named", "naming", format!("{} relays", urls.len()));
+    let deed = Deed("Set", "setting", format!("{} relays", urls.len()));
     changing.make(&deed, access::relays(&urls), args.json, out)
 }
 
@@ -78,7 +79,7 @@ pub(super) fn keepers(
         did(node)?;
         keepers.push((node, name));
     }
-    let deed = Deed("Named", "naming", format!("{} keepers", keepers.len()));
+    let deed = Deed("Set", "setting", format!("{} keepers", keepers.len()));
     let write = access::keepers(&keepers, args.copies.map(u64::from));
     changing.make(&deed, write, args.json, out)
 }

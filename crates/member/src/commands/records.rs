@@ -17,14 +17,14 @@ use crate::space::Opened;
 /// `holdfast member write`
 #[derive(Clone, Debug, Args)]
 pub struct WriteArgs {
-    /// The collection, as `app.note`.
+    /// The collection, such as `app.note`.
     pub collection: String,
     /// The content as JSON, or `-` to read it from standard input.
     pub body: String,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -32,14 +32,14 @@ pub struct WriteArgs {
 /// `holdfast member edit`
 #[derive(Clone, Debug, Args)]
 pub struct EditArgs {
-    /// The record's key, or how it ends.
+    /// The record's key, or a unique suffix of it.
     pub key: String,
     /// The content as JSON, or `-` to read it from standard input.
     pub body: String,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -47,12 +47,12 @@ pub struct EditArgs {
 /// `holdfast member delete`
 #[derive(Clone, Debug, Args)]
 pub struct DeleteArgs {
-    /// The record's key, or how it ends.
+    /// The record's key, or a unique suffix of it.
     pub key: String,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -60,12 +60,12 @@ pub struct DeleteArgs {
 /// `holdfast member list`
 #[derive(Clone, Debug, Args)]
 pub struct ListArgs {
-    /// Only the records of this collection; without one, those of all but the space's own, `sys.*`.
+    /// List only this collection. Defaults to all collections except `sys.*`.
     pub collection: Option<String>,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON, a line for each.
+    /// Print one line of JSON per record.
     #[arg(long)]
     pub json: bool,
 }
@@ -115,7 +115,7 @@ pub(super) fn list(
         None => app_records(&replica),
     };
     if records.is_empty() && !args.json {
-        writeln!(out, "There are no records here.")?;
+        writeln!(out, "No records.")?;
     }
     for record in records {
         let is_stored = replica.holdings().stored_by(&record.id).next().is_some();
@@ -132,8 +132,8 @@ fn print_record(out: &mut (dyn Write + Send), record: &Record) -> anyhow::Result
         // A canonical form is always UTF-8, with its control characters escaped but for U+007F
         // to U+009F.
         Opened::Body(body) => plain(&String::from_utf8_lossy(&body.canonical())),
-        Opened::Unreadable => "(unreadable: sealed under another key)".to_owned(),
-        Opened::Absent | Opened::Deleted => "(its content isn't here yet)".to_owned(),
+        Opened::Unreadable => "(unreadable: encrypted with another key)".to_owned(),
+        Opened::Absent | Opened::Deleted => "(content not synced yet)".to_owned(),
     };
     writeln!(out, "{}  {}", record.key, plain(&record.collection))?;
     writeln!(out, "  {body}")?;
@@ -173,7 +173,7 @@ fn tell(
     writeln!(out, "  version  {}", version.id())?;
     writeln!(
         out,
-        "It is on this device. `holdfast member sync` brings it to the hosts."
+        "Saved locally. Run `holdfast member sync` to upload it."
     )?;
     Ok(())
 }
@@ -190,8 +190,8 @@ pub(super) fn find_key(replica: &Replica, given: &str) -> anyhow::Result<String>
         .filter(|key| key.ends_with(given));
     match (keys.next(), keys.next()) {
         (Some(key), None) => Ok(key.to_owned()),
-        (None, _) => bail!("there is no record whose key is or ends with {given:?}"),
-        _ => bail!("several records' keys end with {given:?}: give more of it"),
+        (None, _) => bail!("no record has a key that equals or ends with {given:?}"),
+        _ => bail!("several record keys end with {given:?}: use a longer suffix"),
     }
 }
 
@@ -204,5 +204,5 @@ pub(super) fn body(given: &str) -> anyhow::Result<Value> {
             .context("reading standard input")?;
     }
     read(text.as_bytes(), MESSAGE_DEPTH)
-        .with_context(|| "expected the content as JSON, as '{\"text\":\"hello\"}' or '\"hello\"'")
+        .with_context(|| "the content must be JSON, such as '{\"text\":\"hello\"}' or '\"hello\"'")
 }

@@ -20,13 +20,13 @@ use crate::randomness::SystemRandomness;
 /// `holdfast member role`
 #[derive(Clone, Debug, Subcommand)]
 pub enum RoleCommand {
-    /// Define a role, or define it anew: what it says replaces what was said before.
+    /// Define a role, replacing any earlier definition.
     Define(DefineArgs),
     /// Assign a role to an account.
     Assign(AssignArgs),
-    /// Take a role from an account.
+    /// Remove a role from an account.
     Unassign(UnassignArgs),
-    /// Leave a role.
+    /// Give up one of this account's roles.
     Leave(LeaveRoleArgs),
 }
 
@@ -35,20 +35,20 @@ pub enum RoleCommand {
 pub struct DefineArgs {
     /// The role's name.
     pub name: String,
-    /// What people read.
+    /// The role's display name.
     #[arg(long)]
     pub title: Option<String>,
-    /// What its holders may do: a command, as `/record`, or a command under a policy on its
-    /// arguments, as `/role/assign=[["==",".role","editor"]]`. Give none to take all away.
+    /// A command to permit, such as `/record`, optionally with a policy on its arguments, such as
+    /// `/role/assign=[["==",".role","editor"]]`. Omit to remove all grants.
     #[arg(long)]
     pub grant: Vec<String>,
-    /// A role whose holders' powers its holders have too.
+    /// Another role whose permissions this role includes.
     #[arg(long)]
     pub nest: Vec<String>,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -60,10 +60,10 @@ pub struct AssignArgs {
     pub account: String,
     /// The role.
     pub role: String,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -75,13 +75,13 @@ pub struct UnassignArgs {
     pub account: String,
     /// The role.
     pub role: String,
-    /// Leave nothing standing that the account wrote without having seen this.
+    /// Also withdraw everything that the account wrote before seeing this change.
     #[arg(long)]
     pub without_cutoff: bool,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -91,10 +91,10 @@ pub struct UnassignArgs {
 pub struct LeaveRoleArgs {
     /// The role.
     pub role: String,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -120,12 +120,12 @@ fn define(
     for name in args.nest.iter().chain([&args.name]) {
         ensure!(
             is_role_name(name),
-            "expected a role's name, at most 40 of a-z, 0-9, `.`, `_` and `-`, got {name:?}"
+            "invalid role name {name:?}: use at most 40 characters of a-z, 0-9, `.`, `_` and `-`"
         );
     }
     ensure!(
         !args.nest.contains(&args.name),
-        "expected other roles than {} itself to be nested in it",
+        "the role {} cannot be nested in itself",
         args.name
     );
     let mut changing = Changing::open(folder, &args.which)?;
@@ -152,14 +152,14 @@ fn grant(given: &str) -> anyhow::Result<Grant<'_>> {
         None => (given, Value::Array(Vec::new())),
         Some((command, policy)) => {
             let policy = read(policy.as_bytes(), MESSAGE_DEPTH);
-            let policy = policy.with_context(|| format!("the policy in {given:?}"))?;
-            Policy::read(&policy).with_context(|| format!("the policy in {given:?}"))?;
+            let policy = policy.with_context(|| format!("invalid policy in {given:?}"))?;
+            Policy::read(&policy).with_context(|| format!("invalid policy in {given:?}"))?;
             (command, policy)
         }
     };
     ensure!(
         is_command(&command.into()),
-        "expected a command as /record/write in {given:?}"
+        "expected a command such as /record/write in {given:?}"
     );
     Ok((command, policy))
 }
@@ -195,7 +195,11 @@ fn unassign(
         false => cutoff::of_account(&changing.replica, &account),
     };
     let write = access::unassign(&account.to_string(), &args.role, cutoff);
-    let deed = Deed("Took", "taking", format!("{} from {account}", args.role));
+    let deed = Deed(
+        "Unassigned",
+        "unassigning",
+        format!("{} from {account}", args.role),
+    );
     changing.make(&deed, write, args.json, out)
 }
 

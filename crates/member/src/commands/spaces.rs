@@ -19,18 +19,18 @@ use crate::space::{Space, Visibility};
 /// `holdfast member found`
 #[derive(Clone, Debug, Args)]
 pub struct FoundArgs {
-    /// What the space is called.
+    /// The space's name.
     pub name: String,
-    /// Leave bodies in the clear, for anyone who knows the space's id.
+    /// Do not encrypt records. Anyone who knows the space's id can read them.
     #[arg(long)]
     pub public: bool,
-    /// A host to sync it with.
+    /// Node URL of a host to sync with.
     #[arg(long)]
     pub node: Vec<String>,
-    /// The id of a space it is to succeed. There, `holdfast member succeed` names it.
+    /// The id of the space that this one replaces. Run `holdfast member succeed` there afterwards.
     #[arg(long)]
     pub succeeds: Option<String>,
-    /// Print the space as a host is given it, and nothing else.
+    /// Print only the space's constitution as JSON, for `holdfast carry add`.
     #[arg(long)]
     pub json: bool,
 }
@@ -38,7 +38,7 @@ pub struct FoundArgs {
 /// `holdfast member spaces`
 #[derive(Clone, Debug, Args)]
 pub struct SpacesArgs {
-    /// Tell it as JSON, a line for each.
+    /// Print one line of JSON per space.
     #[arg(long)]
     pub json: bool,
 }
@@ -46,7 +46,7 @@ pub struct SpacesArgs {
 /// `holdfast member space`
 #[derive(Clone, Debug, Args)]
 pub struct SpaceArgs {
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
 }
@@ -54,13 +54,13 @@ pub struct SpaceArgs {
 /// `holdfast member card`
 #[derive(Clone, Debug, Args)]
 pub struct CardArgs {
-    /// The file to write, which only its owner may read.
+    /// Output path. The file is readable only by its owner.
     pub file: PathBuf,
-    /// Put the account's seed on it too, so that whoever joins by it is the same account on
-    /// another device. Without it, who joins reads and can't write.
+    /// Include the account's seed, so that the other device joins as the same account. Without it,
+    /// the card gives read-only access.
     #[arg(long)]
     pub with_account: bool,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
 }
@@ -105,18 +105,18 @@ pub(super) fn found(
     if uses_hosts(folder)? {
         writeln!(
             out,
-            "`holdfast member sync` has this account's hosts carry it."
+            "Run `holdfast member sync` to upload it to this account's hosts."
         )?;
         return Ok(());
     }
     let key = if self::visibility(&entry) == "private" {
-        "; its key stays here"
+        "; the space's key stays on this device"
     } else {
         ""
     };
     writeln!(
         out,
-        "A host is given what `holdfast member space` prints, by `holdfast carry add`{key}."
+        "To host it, pass the output of `holdfast member space` to `holdfast carry add`{key}."
     )?;
     Ok(())
 }
@@ -128,7 +128,7 @@ pub(super) fn list(
 ) -> anyhow::Result<()> {
     let spaces = folder.spaces()?;
     if spaces.is_empty() && !args.json {
-        writeln!(out, "This member is in no space yet.")?;
+        writeln!(out, "This member has no spaces yet.")?;
     }
     for entry in spaces {
         let replica = folder.replica(&entry)?;
@@ -158,7 +158,7 @@ pub(super) fn list(
         }
         let own = match entry.purpose {
             Purpose::Records => "",
-            Purpose::Registry | Purpose::Carry => " (the account's own)",
+            Purpose::Registry | Purpose::Carry => " (internal to the account)",
         };
         writeln!(out, "{:?}, {}{own}", name(&entry), visibility(&entry))?;
         writeln!(out, "  id       {}", entry.space.id())?;
@@ -186,7 +186,7 @@ pub(super) fn card(
 ) -> anyhow::Result<()> {
     let entry = args.which.find(folder)?;
     if std::fs::exists(&args.file)? {
-        bail!("{} is there already", args.file.display());
+        bail!("{} already exists", args.file.display());
     }
     // The keys it holds now: later ones came in boxes.
     let space = folder.replica(&entry)?.space().clone();
@@ -200,11 +200,15 @@ pub(super) fn card(
     }
     write_secret(&args.file, &card)?;
     let what = match (args.with_account, entry.space.read_key().is_some()) {
-        (true, _) => "Whoever reads it is this account.",
-        (false, true) => "Whoever reads it reads the space.",
-        (false, false) => "It holds no secret: the space is public.",
+        (true, _) => "Keep it secret: it gives full control of this account.",
+        (false, true) => "Keep it secret: it gives read access to the space.",
+        (false, false) => "It contains no secrets because the space is public.",
     };
     writeln!(out, "Wrote {}. {what}", args.file.display())?;
-    writeln!(out, "There: `holdfast member join {}`", args.file.display())?;
+    writeln!(
+        out,
+        "On the other device, run `holdfast member join {}`",
+        args.file.display()
+    )?;
     Ok(())
 }

@@ -27,21 +27,20 @@ const HELLO_INTERVAL: Duration = Duration::from_secs(300);
 /// `holdfast member sync`
 #[derive(Clone, Debug, Args)]
 pub struct SyncArgs {
-    /// A host to sync with, from now on: its node URL, with its DID behind a `#`. Without a DID
-    /// the one met there first is kept.
+    /// Add a host by its node URL. Append `#` and its DID to pin it; otherwise the DID is pinned on
+    /// first use.
     #[arg(long)]
     pub node: Vec<String>,
-    /// Seconds until every host must be level.
+    /// Sync timeout for each host, in seconds.
     #[arg(long, default_value_t = 60)]
     pub timeout: u64,
-    /// Stay connected to the first host, dialling again when the connection is lost, and tell what
-    /// comes.
+    /// Stay connected to the first host and report changes, reconnecting when necessary.
     #[arg(long)]
     pub watch: bool,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
-    /// Tell it as JSON, a line for each host.
+    /// Print one line of JSON per host.
     #[arg(long)]
     pub json: bool,
 }
@@ -51,8 +50,8 @@ pub struct SyncArgs {
 /// # Errors
 /// It is none; in words for whoever typed it.
 pub fn node_url(text: &str) -> anyhow::Result<NodeUrl> {
-    let form = "as wss://host.example/peer#did:key:zDn…, or ws:// on this machine";
-    NodeUrl::parse_typed(text).with_context(|| format!("{text:?} is no node URL, {form}"))
+    let form = "wss://host.example/peer#did:key:zDn…, or ws:// for localhost";
+    NodeUrl::parse_typed(text).with_context(|| format!("invalid node URL {text:?} (use {form})"))
 }
 
 pub(super) async fn sync(
@@ -75,7 +74,7 @@ pub(super) async fn sync(
     let mut nodes = entry.nodes.clone();
     nodes.extend(invited_nodes(&entry, &replica));
     if nodes.is_empty() {
-        bail!("this space has no host yet: give one with --node");
+        bail!("this space has no host: add one with --node");
     }
     if replica.needs_fresh_key() {
         renew(folder, &mut replica, out)?;
@@ -89,7 +88,7 @@ pub(super) async fn sync(
             Err(error) => {
                 failed += 1;
                 let why = super::plain(&super::told(&error));
-                writeln!(out, "Not level with {}: {why}", super::plain(node))?;
+                writeln!(out, "Sync with {} failed: {why}", super::plain(node))?;
                 if is_not_let_in(&error) {
                     writeln!(out, "{KEY_LACKING}")?;
                 }
@@ -106,12 +105,15 @@ pub(super) async fn sync(
     }
     match failed {
         0 => Ok(()),
-        some => bail!("{some} of {} hosts couldn't be brought level", nodes.len()),
+        some => bail!("the sync failed for {some} of {} hosts", nodes.len()),
     }
 }
 
 /// The remedy for close code 4003, which has several causes.
-const KEY_LACKING: &str = "The host may not hold this space, or its database may be unavailable: try again first. The space's key may have changed while this device was away. A current member's device has the new one: run `holdfast member card <file>` or `holdfast member invite view` there, then `holdfast member join` with it here.";
+const KEY_LACKING: &str = "The host may not carry this space, or its database may be unavailable: try again first. If \
+     the space's key changed while this device was offline, run `holdfast member card <file>` or \
+     `holdfast member invite view` on a current member's device, then pass the result to \
+     `holdfast member join` here.";
 
 /// The nodes an invite named that are to be dialled: once the space names keepers, only those that
 /// are one (03 §7.4).
@@ -152,12 +154,12 @@ fn tell_synced(
         ]);
         return print_json(out, &synced);
     }
-    writeln!(out, "Level with {}", synced.node)?;
-    writeln!(out, "  versions {held} (new here: {})", synced.new)?;
+    writeln!(out, "Synced with {}", synced.node)?;
+    writeln!(out, "  versions {held} (received: {})", synced.new)?;
     if unconfirmed > 0 {
         writeln!(
             out,
-            "  waiting  {unconfirmed} (of this device, and confirmed by no host)"
+            "  pending  {unconfirmed} (written here, not yet confirmed by a host)"
         )?;
     }
     for told in synced.told {
@@ -200,7 +202,7 @@ async fn watch(
             replica.send_less();
         }
         let wait = redial.wait(ended, draw(&mut SystemRandomness)?);
-        writeln!(out, "Dialling again in {:.0} s", wait.as_secs_f64())?;
+        writeln!(out, "Reconnecting in {:.0} s", wait.as_secs_f64())?;
         tokio::time::sleep(wait).await;
     }
 }
@@ -219,14 +221,18 @@ async fn watch_one(
             Ok(()) => {
                 let now = replica.holdings().len();
                 let records = app_records(replica).len();
-                writeln!(out, "New here: {} (records now: {records})", now - known)?;
+                writeln!(
+                    out,
+                    "New versions: {} (total records: {records})",
+                    now - known
+                )?;
                 let done = upkeep(folder, entry, replica)?;
                 for told in done.told {
                     writeln!(out, "{}", super::plain(&told))?;
                 }
                 for version in &done.written {
                     if let Err(error) = connection.push(replica, version).await {
-                        writeln!(out, "Lost: {error}")?;
+                        writeln!(out, "Connection lost: {error}")?;
                         return Ok(error.ended());
                     }
                 }
@@ -235,7 +241,7 @@ async fn watch_one(
             Err(ConnectionError::TimedOut { .. }) => connection.say_hello(replica),
             Err(error @ ConnectionError::Journal(_)) => return Err(error.into()),
             Err(error) => {
-                writeln!(out, "Lost: {error}")?;
+                writeln!(out, "Connection lost: {error}")?;
                 return Ok(error.ended());
             }
         }

@@ -40,7 +40,9 @@ pub(super) fn upkeep(
     match shared {
         Ok(shared) => upkeep.written.extend(shared),
         Err(error @ WriteError::Journal(_)) => return Err(error.into()),
-        Err(error) => upkeep.told.push(format!("Handed on no key: {error}")),
+        Err(error) => upkeep
+            .told
+            .push(format!("Could not share the key: {error}")),
     }
     Ok(upkeep)
 }
@@ -62,7 +64,7 @@ fn join(
     let Some(role) = state.invites.get(&invite).and_then(|it| it.role.as_str()) else {
         upkeep
             .told
-            .push("The invite hasn't come yet: joining waits for it.".to_owned());
+            .push("The invite has not synced yet; a later sync will complete the join.".to_owned());
         return Ok(());
     };
     let account_name = Text::from(account.to_string());
@@ -73,7 +75,7 @@ fn join(
             Ok(version) => upkeep.written.push(version),
             Err(error @ WriteError::Journal(_)) => return Err(error.into()),
             Err(error) => {
-                upkeep.told.push(format!("Not joined: {error}"));
+                upkeep.told.push(format!("Could not join: {error}"));
                 return Ok(());
             }
         }

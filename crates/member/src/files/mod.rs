@@ -28,10 +28,10 @@ use crate::randomness::RandomnessError;
 #[derive(Debug, Error)]
 pub enum FileError {
     /// It is longer than a file may be.
-    #[error("expected at most {MAX_FILE_SIZE} bytes once sealed")]
+    #[error("the encrypted file exceeds {MAX_FILE_SIZE} bytes")]
     TooLarge,
     /// It couldn't be read, or not be put where files are.
-    #[error("the file: {0}")]
+    #[error("file I/O failed: {0}")]
     Io(#[from] io::Error),
     /// There were no random bytes.
     #[error(transparent)]
@@ -115,7 +115,7 @@ impl Listing {
 
     fn end(self) -> Result<ChunkList, FileError> {
         // None where the chunks weren't cut as a file's are.
-        let cut = "expected a file's chunks, all but the last of 256 KiB";
+        let cut = "every chunk except the last must be 256 KiB";
         ChunkList::of_digests(self.size, self.digests)
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, cut).into())
     }
@@ -129,5 +129,8 @@ fn place_of(list: &ChunkList, index: u32) -> Option<(u64, usize)> {
 
 /// The error where a chunk comes for a file that wasn't begun.
 fn not_begun() -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, "the file isn't kept here any more")
+    io::Error::new(
+        io::ErrorKind::NotFound,
+        "the file is no longer stored on this device",
+    )
 }

@@ -12,13 +12,13 @@ use super::{FileStore, SealedFile};
 #[derive(Debug, Error)]
 pub enum OpenError {
     /// A chunk isn't there.
-    #[error("chunk {0} of the file isn't here")]
+    #[error("chunk {0} of the file is missing")]
     Missing(u32),
     /// A chunk doesn't open: the body has another key, or the chunk was damaged on this disk.
-    #[error("chunk {0} of the file doesn't open with the key its record has")]
+    #[error("chunk {0} of the file cannot be decrypted with the record's key")]
     NotOpened(u32),
     /// Reading or writing failed.
-    #[error("the file: {0}")]
+    #[error("file I/O failed: {0}")]
     Io(#[from] io::Error),
 }
 

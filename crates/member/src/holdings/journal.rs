@@ -35,7 +35,7 @@ pub enum JournalError {
         line: usize,
     },
     /// Adding to it failed before; it must be opened again to know what it holds.
-    #[error("an earlier write failed: open the folder again")]
+    #[error("an earlier write failed: reopen the folder")]
     Failed,
 }
 

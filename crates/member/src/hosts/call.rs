@@ -36,16 +36,16 @@ pub enum CallError {
     #[error("cannot connect: {0}")]
     Connect(String),
     /// The connection failed, or the response is not HTTP.
-    #[error("the connection broke: {0}")]
+    #[error("the connection failed: {0}")]
     Broken(String),
     /// Nothing came in time.
-    #[error("no answer in {} s", .0.as_secs_f32())]
+    #[error("no response within {} s", .0.as_secs_f32())]
     TimedOut(Duration),
     /// The answer is longer than any of a host's.
-    #[error("expected an answer of at most {MAX_ANSWER} bytes")]
+    #[error("the response exceeds {MAX_ANSWER} bytes")]
     TooLong,
     /// The host said no.
-    #[error("the host answered {status}{}", said(words))]
+    #[error("the host returned HTTP {status}{}", said(words))]
     Refused {
         /// The HTTP status.
         status: u16,
@@ -58,10 +58,10 @@ pub enum CallError {
     #[error(transparent)]
     NoHost(#[from] NoDescription),
     /// It isn't the host's word on the subscription.
-    #[error("the host's answer: {0}")]
+    #[error("invalid response from the host: {0}")]
     Status(#[from] StatusRefusal),
     /// The address can't be called.
-    #[error("expected the address of a host")]
+    #[error("invalid host URL")]
     Address,
 }
 

@@ -55,11 +55,11 @@ impl Trial {
         let carry_space = own_space::carry_space(account, &trial.host, generation)?;
         let mut carry = new_device(&carry_space, account)?;
         let carry_key = carry_space.current_key();
-        let carry_key = carry_key.context("expected the key of a space just made")?;
+        let carry_key = carry_key.context("the new carry space has no key")?;
         let invite = own_space::invite_to(&mut carry, carry_key, UnixTime::now())?;
         let subscriber = trial.client.subscriber(trial.host, trial.key.clone());
         let attached = subscriber.attach(&account.did(), &invite).await;
-        attached.context("handing over the carry space")?;
+        attached.context("attaching the carry space")?;
 
         let known = spaces.iter().map(|space| KnownSpace {
             space: space.clone(),

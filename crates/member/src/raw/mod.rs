@@ -52,13 +52,13 @@ pub enum RawOpenError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The upgrade was refused.
-    #[error("the host answered {} {}", .0.status, .0.reason)]
+    #[error("the host returned HTTP {} {}", .0.status, .0.reason)]
     Refused(Box<HttpAnswer>),
     /// What came is no HTTP answer.
-    #[error("expected an HTTP answer")]
+    #[error("the response is not HTTP")]
     NotHttp,
     /// Nothing came in time.
-    #[error("no answer in time")]
+    #[error("timed out waiting for a response")]
     TimedOut,
 }
 

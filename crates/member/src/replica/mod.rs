@@ -47,15 +47,15 @@ pub enum WriteError {
     Key(minca_record::version::Refusal),
     /// A version by this device's key came from elsewhere: under this key it could use a place of
     /// a line twice. [`Replica::use_fresh_key`] helps.
-    #[error("another copy of this device wrote under its key: a fresh key is needed")]
+    #[error("a copy of this device wrote with the same key, so a new key is required")]
     LineUnknown,
     /// The account may not make this change of access (03 §4.5).
-    #[error("the space's access history refuses it: {0}")]
+    #[error("access change refused: {0}")]
     ChangeRefused(history::Refusal),
     /// No role of the account holds the command a change of access asks for, with these arguments
     /// (03 §4.5).
     #[error(
-        "the space's access history refuses it: no role of this account grants {command} with {}",
+        "access change refused: no role of this account grants {command} with {}",
         String::from_utf8_lossy(&arguments.canonical())
     )]
     ChangeNotGranted {
@@ -65,31 +65,33 @@ pub enum WriteError {
         arguments: Object,
     },
     /// It would be no change of access (03 §3.3).
-    #[error("it is no change of access: {0}")]
+    #[error("invalid access change: {0}")]
     NoEvent(#[from] NoEvent),
     /// The account is no member of the space, and may write nothing.
-    #[error("this account is no member of the space")]
+    #[error("this account is not a member of the space")]
     NotMember,
     /// No role the account has lets it write this.
-    #[error("no role of this account lets it write that in {collection}")]
+    #[error("no role of this account allows this write in {collection}")]
     NotGranted {
         /// The collection.
         collection: String,
     },
     /// It would be withdrawn as soon as it is written.
-    #[error("what this device's key writes doesn't count: it was revoked, or its line isn't one")]
+    #[error("this device's key can no longer write: it was revoked or its line has forked")]
     Withdrawn,
     /// It breaks a rule of the definition in force (02 §7).
     #[error(transparent)]
     Rule(#[from] RuleRefusal),
     /// The content gives no record key under `onePer`.
-    #[error("the content lacks what the collection's `onePer` derives the record key from")]
+    #[error("the content lacks a field that the collection's `onePer` rule requires")]
     NoOnePerKey,
     /// The record key can't be derived without the space's first key.
-    #[error("this device doesn't hold the space's first key, which `onePer` keys are made with")]
+    #[error(
+        "this device does not have the space's first key, which is required to derive `onePer` keys"
+    )]
     FirstKeyMissing,
     /// It names changes of access that aren't held.
-    #[error("it names changes of access that this device doesn't hold")]
+    #[error("the version refers to access changes that this device does not have")]
     SeenMissing,
     /// The key can't be changed.
     #[error(transparent)]

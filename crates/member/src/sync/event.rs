@@ -106,3 +106,14 @@ pub enum Standing {
     /// Both hold the same, as far as is known, and all that was sent is stored there.
     Level,
 }
+
+impl std::fmt::Display for Standing {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Standing::Unheard => f.write_str("no hello from the peer"),
+            Standing::Working => f.write_str("sync in progress"),
+            Standing::Unacknowledged(count) => write!(f, "{count} versions unacknowledged"),
+            Standing::Level => f.write_str("records in sync"),
+        }
+    }
+}

@@ -53,7 +53,7 @@ async fn roles_are_defined_assigned_and_taken() {
         "founder",
         "host (this member)",
         "\"Host\"",
-        "all that editor may",
+        "includes the permissions of editor",
         "/member/remove",
         "open",
     ] {
@@ -91,7 +91,7 @@ async fn roles_are_defined_assigned_and_taken() {
         assert_eq!(club.notes(who).await, some(&["known"]));
     }
     let refused = club.refused(other, &["write", "app.note", "1"]).await;
-    assert!(refused.contains("no member"));
+    assert!(refused.contains("not a member"));
     club.run(host, &["role", "leave", "editor"]).await;
     club.sync(&[host, 0]).await;
     assert_eq!(roles_of(&club.access(0).await, &host_account), ["host"]);
@@ -110,12 +110,12 @@ async fn what_is_no_grant_account_or_space_is_told_as_that() {
             &["role", "define", "a", "--grant", "/record=[[\"near\"]]"],
             "policy",
         ),
-        (&["role", "define", "No Name"], "role's name"),
+        (&["role", "define", "No Name"], "invalid role name"),
         (&["role", "assign", "bob", "editor"], "did:key"),
         (&["remove", "me"], "holdfast member leave"),
-        (&["leave"], "nobody else"),
-        (&["succeed", "b123"], "id of a space"),
-        (&["relays", "http://relay.example"], "relays"),
+        (&["leave"], "no other members"),
+        (&["succeed", "b123"], "full space id"),
+        (&["relays", "http://relay.example"], "invalid relay URL"),
         (&["keepers", "attic"], "did:key"),
         (&["key", "change"], "public"),
         (&["invite", "open", "nobody"], "no such role"),
@@ -138,9 +138,9 @@ async fn an_invite_is_joined_by_and_once_closed_lets_nobody_in() {
     // Joining waits until the invite itself has come.
     let early = club.joins(&invite).await;
     let told = club.sync(&[early]).await;
-    assert!(told.contains("invite hasn't come"));
+    assert!(told.contains("invite has not synced"));
     let told = club.refused(early, &["write", "app.note", "1"]).await;
-    assert!(told.contains("no member"));
+    assert!(told.contains("not a member"));
     club.sync(&[0]).await;
     assert!(club.sync(&[early]).await.contains("Joined as editor"));
     assert!(!club.sync(&[early]).await.contains("Joined"));
@@ -171,7 +171,7 @@ async fn an_invite_is_joined_by_and_once_closed_lets_nobody_in() {
     let late = club.joins(&invite).await;
     let told = club.sync(&[late]).await;
     assert!(
-        told.contains("Not joined") && told.contains("closed"),
+        told.contains("Could not join") && told.contains("closed"),
         "{told}"
     );
     let invites = club.access(late).await;
@@ -186,11 +186,11 @@ async fn an_invite_is_joined_by_and_once_closed_lets_nobody_in() {
     club.sync(&[viewer]).await;
     assert_eq!(club.notes(viewer).await, some(&["joined"]));
     let told = club.refused(viewer, &["write", "app.note", "1"]).await;
-    assert!(told.contains("no member"));
+    assert!(told.contains("not a member"));
     let told = club.refused(0, &["invite", "close", &viewed]).await;
-    assert!(told.contains("only a key change"));
+    assert!(told.contains("cannot be closed"));
     let told = club.refused(viewer, &["join", "not an invite"]).await;
-    assert!(told.contains("space card's file, or an invite"));
+    assert!(told.contains("space card file or an invite"));
 }
 
 #[tokio::test]
@@ -206,19 +206,23 @@ async fn a_removal_leaves_what_it_covers_and_the_key_change_after_it_shuts_the_r
     club.note(leaver, "meanwhile").await;
     club.sync(&[leaver]).await;
     let told = club.run(0, &["key", "change"]).await;
-    assert!(!told.contains("due"), "{told}");
-    assert!(!told.contains("without a box"), "{told}");
+    assert!(!told.contains("Rotate it"), "{told}");
+    assert!(!told.contains("without the new key"), "{told}");
     club.note(0, "new").await;
     // With the key it had, the host doesn't let the removed member in any more.
     club.sync(&[0]).await;
-    assert!(club.refused(leaver, &["sync"]).await.contains("level"));
+    assert!(
+        club.refused(leaver, &["sync"])
+            .await
+            .contains("sync failed")
+    );
     assert!(!club.notes(leaver).await.contains(&Some("new".to_owned())));
     // Nor one that was away meanwhile, who gets back in by the invite of another member.
-    assert!(club.refused(stays, &["sync"]).await.contains("level"));
+    assert!(club.refused(stays, &["sync"]).await.contains("sync failed"));
     let view = lines(&club.run(0, &["invite", "view", "--json"]).await).remove(0);
     let told = club.run(stays, &["join", text(&view, "invite")]).await;
     assert!(
-        told.contains("already") && told.contains("keys now: 2"),
+        told.contains("Already a member") && told.contains("keys: 2"),
         "{told}"
     );
     club.sync(&[stays]).await;
@@ -257,7 +261,7 @@ async fn a_reader_that_has_no_box_yet_gets_one_at_a_sync() {
     assert!(club.sync(&[member]).await.contains("Joined"));
     // The founder changes the key without having heard of it.
     let told = club.run(0, &["key", "change"]).await;
-    assert!(!told.contains("without a box"), "{told}");
+    assert!(!told.contains("without the new key"), "{told}");
     club.note(0, "new").await;
     let told = club.run(0, &["key", "share"]).await;
     assert!(told.contains("has the current key"));
@@ -309,7 +313,7 @@ async fn a_lost_devices_key_is_revoked_and_what_it_signs_afterwards_is_withdrawn
     // One's own device goes on under a fresh key.
     let own = club.device(member);
     let told = club.run(member, &["key", "revoke", &own]).await;
-    assert!(told.contains("fresh one"));
+    assert!(told.contains("now uses a new one"));
     assert_ne!(club.device(member), own);
     club.note(member, "under a fresh key").await;
     club.sync(&[member, 0]).await;
@@ -326,7 +330,7 @@ async fn a_fork_is_proven_and_withdrawn_from_there_on() {
     let mut club = Club::found(&["--public"]).await;
     let member = club.with_role("editor").await;
     let told = club.run(0, &["prove-forks"]).await;
-    assert!(told.contains("No key's line is forked"));
+    assert!(told.contains("No unproven forks"));
     club.note(member, "whole").await;
     // A copy of the folder goes on from the same place.
     let copy = club.temporary.path().join("copy");
@@ -338,7 +342,7 @@ async fn a_fork_is_proven_and_withdrawn_from_there_on() {
     club.sync(&[0]).await;
     assert_eq!(club.notes(0).await, some(&["one", "other", "whole"]));
     let told = club.run(0, &["prove-forks"]).await;
-    assert!(told.contains("app.note at place 1"), "{told}");
+    assert!(told.contains("app.note at position 1"), "{told}");
     assert_eq!(club.notes(0).await, some(&["whole"]));
     assert_eq!(list(&club.access(0).await, "forks").len(), 1);
     assert!(club.run(0, &["access"]).await.contains("Forked lines"));
@@ -425,7 +429,7 @@ async fn a_founder_hands_over_steps_down_and_the_space_goes_on_elsewhere() {
         .await;
     assert!(!is_member(&lines(&access)[0], &first));
     let removed = [&["remove", &first], &in_old[..]].concat();
-    assert!(club.refused(next, &removed).await.contains("no member"));
+    assert!(club.refused(next, &removed).await.contains("not a member"));
 }
 
 #[tokio::test]
@@ -436,7 +440,7 @@ async fn of_the_nodes_an_invite_named_only_the_keepers_are_dialled_once_there_ar
     club.run(0, &["keepers", &elsewhere.to_string()]).await;
     club.sync(&[0, member]).await;
     let told = club.refused(member, &["sync"]).await;
-    assert!(told.contains("no host yet"), "{told}");
+    assert!(told.contains("has no host"), "{told}");
     let folder = MemberFolder::open(&club.people[member]).unwrap();
     let entry = folder.spaces().unwrap().remove(0);
     let replica = folder.replica(&entry).unwrap();

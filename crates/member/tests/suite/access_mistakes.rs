@@ -5,7 +5,7 @@ use minca_record::json::Value;
 use crate::club::Club;
 use crate::running::{error, ok};
 
-const FOUNDING: &str = "There is no role";
+const FOUNDING: &str = "is not defined yet";
 
 #[tokio::test]
 async fn a_refusal_names_the_command_that_no_role_grants_and_its_arguments() {
@@ -33,18 +33,18 @@ async fn a_change_that_was_made_before_is_told_as_that() {
     let account = club.account(editor);
     let again = ["role", "assign", &account, "editor"];
     let told = club.run(0, &again).await;
-    assert!(told.contains("had the role editor before"), "{told}");
+    assert!(told.contains("already had the role editor"), "{told}");
 
     let (_, key) = club.invite(0, "editor").await;
     let close = ["invite", "close", &key];
-    assert!(!club.run(0, &close).await.contains("closed before"));
-    assert!(club.run(0, &close).await.contains("closed before"));
+    assert!(!club.run(0, &close).await.contains("already closed"));
+    assert!(club.run(0, &close).await.contains("already closed"));
 
     let own = club.device(editor);
     club.note(editor, "signed").await;
     let revoke = ["key", "revoke", &own];
-    assert!(!club.run(editor, &revoke).await.contains("revoked before"));
-    assert!(club.run(editor, &revoke).await.contains("revoked before"));
+    assert!(!club.run(editor, &revoke).await.contains("already revoked"));
+    assert!(club.run(editor, &revoke).await.contains("already revoked"));
 }
 
 #[tokio::test]
@@ -52,16 +52,16 @@ async fn a_role_that_gives_nothing_is_told_as_that() {
     let club = Club::found(&["--public"]).await;
     let define = ["role", "define", "a", "--grant"];
     let told = club.run(0, &[&define[..], &["/record"]].concat()).await;
-    assert!(!told.contains("No peer checks"), "{told}");
+    assert!(!told.contains("Peers do not enforce"), "{told}");
     let told = club
         .run(0, &[&define[..], &["/recrd/write"]].concat())
         .await;
-    assert!(told.contains("No peer checks /recrd/write"), "{told}");
+    assert!(told.contains("Peers do not enforce /recrd/write"), "{told}");
     assert!(told.contains("/record/write"), "{told}");
     let told = club
         .run(0, &["role", "define", "b", "--nest", "editr"])
         .await;
-    assert!(told.contains(&format!("{FOUNDING} editr yet")), "{told}");
+    assert!(told.contains(&format!("editr {FOUNDING}")), "{told}");
     let told = club
         .run(0, &["role", "define", "b", "--nest", "editor"])
         .await;
@@ -69,7 +69,7 @@ async fn a_role_that_gives_nothing_is_told_as_that() {
     let told = club
         .refused(0, &["role", "define", "b", "--nest", "b"])
         .await;
-    assert!(told.contains("other roles than b itself"), "{told}");
+    assert!(told.contains("b cannot be nested in itself"), "{told}");
 }
 
 #[tokio::test]
@@ -81,11 +81,11 @@ async fn a_key_of_another_account_is_not_revoked() {
     let (account, device) = (club.account(editor), club.device(editor));
     for other in [&account, &device] {
         let told = club.refused(0, &["key", "revoke", other]).await;
-        assert!(told.contains("another account"), "{told}");
+        assert!(told.contains("only this account's keys"), "{told}");
     }
     let stray = club.host.node.to_string();
     let told = club.run(0, &["key", "revoke", &stray]).await;
-    assert!(told.contains("Nothing signed with that key"), "{told}");
+    assert!(told.contains("no versions signed with that key"), "{told}");
     let access = club.access(0).await;
     let revoked = access.get("revoked").and_then(Value::as_array);
     assert_eq!(revoked.map(<[Value]>::len), Some(1));
@@ -118,7 +118,7 @@ async fn a_role_called_founder_is_told_apart_from_a_founder() {
     club.run(0, &["role", "define", "founder"]).await;
     let other = club.with_role("founder").await;
     let shown = club.run(0, &["access"]).await;
-    let other = format!("{}  founder (a role of that name)", club.account(other));
+    let other = format!("{}  founder (role name only)", club.account(other));
     assert!(shown.contains(&other), "{shown}");
     let own = format!("{}  founder (this member)", club.account(0));
     assert!(shown.contains(&own), "{shown}");
@@ -129,7 +129,7 @@ async fn the_last_founder_that_goes_is_told_what_that_means() {
     let mut club = Club::found(&["--public"]).await;
     club.with_role("editor").await;
     let told = club.run(0, &["step-down"]).await;
-    assert!(told.contains("the last founder"), "{told}");
+    assert!(told.contains("no founders left"), "{told}");
 }
 
 #[tokio::test]
@@ -139,7 +139,7 @@ async fn a_member_whose_key_lets_it_in_no_more_is_told_what_helps() {
     let removed = club.account(editor);
     club.run(0, &["remove", &removed]).await;
     let told = club.run(0, &["key", "change"]).await;
-    assert!(!told.contains("is due for a change"), "{told}");
+    assert!(!told.contains("Rotate it"), "{told}");
     club.sync(&[0]).await;
     let own = ok(&club.people[editor], &["access"]).await;
     assert!(!own.contains("holdfast member key change"), "{own}");
@@ -150,10 +150,7 @@ async fn what_is_no_invite_no_file_and_no_relay_is_named() {
     let club = Club::found(&["--public"]).await;
     let nobody = club.temporary.path().join("nobody");
     let told = error(&nobody, &["join", "card.jsn"]).await;
-    assert!(
-        told.contains("\"card.jsn\" is no file that is there"),
-        "{told}"
-    );
+    assert!(told.contains("file \"card.jsn\" not found"), "{told}");
     assert!(told.contains("`invite=`"), "{told}");
     let told = club.refused(0, &["invite", "close", "nonsense"]).await;
     assert!(told.contains("did:key:zDn"), "{told}");
@@ -163,5 +160,5 @@ async fn what_is_no_invite_no_file_and_no_relay_is_named() {
     let own = club.access(0).await;
     let own = own.get("space").and_then(Value::as_str).unwrap_or_default();
     let told = club.refused(0, &["succeed", own]).await;
-    assert!(told.contains("another space than this one"), "{told}");
+    assert!(told.contains("its own successor"), "{told}");
 }

@@ -82,10 +82,10 @@ async fn what_can_not_be_done_says_why_and_what_to_do() {
     assert!(
         error(&folder, &["init"])
             .await
-            .contains("lives here already")
+            .contains("already has an account")
     );
     let no_space = error(&folder, &["list"]).await;
-    assert!(no_space.contains("in no space yet"));
+    assert!(no_space.contains("no spaces yet"));
     assert!(no_space.contains("holdfast member found"));
     assert!(no_space.contains("holdfast member join"));
     ok(&folder, &["found", "One"]).await;

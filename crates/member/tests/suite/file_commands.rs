@@ -129,8 +129,8 @@ async fn a_host_that_fetches_nothing_is_given_up_and_what_to_do_is_said() {
         &["file", "get", &key, out.to_str().unwrap()],
     )
     .await;
-    assert!(why.contains("no host gave all of it"), "{why}");
-    assert!(why.contains("doesn't have the whole file"), "{why}");
+    assert!(why.contains("no host provided the complete file"), "{why}");
+    assert!(why.contains("does not have the complete file"), "{why}");
     assert!(!out.exists());
 }
 
@@ -149,7 +149,7 @@ async fn what_can_not_be_put_or_got_says_why() {
     assert!(
         error(first, &["file", "get", &key, film])
             .await
-            .contains("there already")
+            .contains("already exists")
     );
     assert!(
         error(first, &["file", "get", "nothing", out])
@@ -170,14 +170,14 @@ async fn what_can_not_be_put_or_got_says_why() {
     assert!(
         error(first, &get(&["--file", "x"]))
             .await
-            .contains("no such file")
+            .contains("no matching file")
     );
     let note = ok(first, &["write", "app.note", "\"no file\"", "--json"]).await;
     let note = text(&lines(&note)[0], "key").to_owned();
     assert!(
         error(first, &["file", "get", &note, out])
             .await
-            .contains("no such file")
+            .contains("no matching file")
     );
     let files = || {
         let space = fs::read_dir(first.join("spaces")).unwrap().next();

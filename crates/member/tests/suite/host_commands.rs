@@ -188,7 +188,7 @@ async fn the_status_is_the_hosts_word_and_its_last_where_it_is_away() {
     assert!(
         ok(&first, &["host", "status"])
             .await
-            .contains("uses no host yet")
+            .contains("has no host yet")
     );
     let carrier = Carrier::start().await;
     ok(&first, &["host", "use", &carrier.url]).await;
@@ -211,7 +211,7 @@ async fn the_status_is_the_hosts_word_and_its_last_where_it_is_away() {
         "{away}"
     );
     let unknown = error(&first, &["host", "status", "https://other.example"]).await;
-    assert!(unknown.contains("doesn't use"), "{unknown}");
+    assert!(unknown.contains("does not use"), "{unknown}");
 }
 
 #[tokio::test]
@@ -223,8 +223,8 @@ async fn what_a_host_refuses_says_what_to_do() {
         (Fate::Refused(401, None), "clock"),
         (Fate::Refused(429, Some(7)), "in 7 s"),
         (Fate::Refused(503, Some(9)), "in 9 s"),
-        (Fate::Refused(500, None), "in a while"),
-        (Fate::Refused(404, None), "takes subscriptions"),
+        (Fate::Refused(500, None), "try again later"),
+        (Fate::Refused(404, None), "accepts subscriptions"),
     ] {
         carrier.fail(Call::Attach, fate);
         let refused = error(&first, &["host", "use", &carrier.url]).await;
@@ -249,7 +249,7 @@ async fn what_a_host_refuses_says_what_to_do() {
         "{refused}"
     );
     // What isn't carried there isn't synced there.
-    assert!(error(&first, &["sync"]).await.contains("no host yet"));
+    assert!(error(&first, &["sync"]).await.contains("has no host"));
 
     carrier.state().policy = Policy::free(None);
     ok(&first, &["host", "use", &carrier.url]).await;
@@ -267,7 +267,7 @@ async fn addresses_that_are_none_and_hosts_that_are_others_are_refused() {
     ok(&first, &["host", "use", &carrier.url]).await;
     carrier.change_key();
     let refused = error(&first, &["host", "use", &carrier.url]).await;
-    assert!(refused.contains("another host answers"), "{refused}");
+    assert!(refused.contains("has a different key"), "{refused}");
     // What another key signed is nobody's word.
     let refused = error(&first, &["host", "leave", &carrier.url]).await;
     assert!(refused.contains("signature"), "{refused}");
@@ -288,10 +288,10 @@ async fn a_host_is_given_time_to_hold_what_it_was_told_to_carry() {
     let (used, ended) =
         told_and_ended(&first, &["host", "use", &carrier.url, "--timeout", "1"]).await;
     assert!(
-        used.contains("not yet  \"Films\": the host doesn't hold it"),
+        used.contains("failed   \"Films\": the host does not carry it"),
         "{used}"
     );
-    assert!(used.contains("level    \"Notes\""), "{used}");
+    assert!(used.contains("synced   \"Notes\""), "{used}");
     assert!(ended.unwrap_err().to_string().contains("1 of 2 spaces"));
 }
 
@@ -307,7 +307,7 @@ async fn a_device_hears_that_another_left_the_host() {
     let (synced, _) = told_and_ended(&second, &["sync"]).await;
     assert!(synced.contains("host leave"), "{synced}");
     let status = ok(&second, &["host", "status"]).await;
-    assert!(status.contains("carries nothing"), "{status}");
+    assert!(status.contains("carries no spaces"), "{status}");
     // It isn't asked again by itself once it said so.
     let (synced, _) = told_and_ended(&second, &["sync"]).await;
     assert!(!synced.contains("host leave"), "{synced}");

@@ -148,7 +148,7 @@ async fn assert_left(folder: &Path) {
     assert!(
         ok(folder, &["host", "status"])
             .await
-            .contains("uses no host")
+            .contains("has no host")
     );
     let folder = MemberFolder::open(folder).unwrap();
     for entry in folder.spaces().unwrap() {
@@ -191,7 +191,7 @@ async fn a_host_left_by_force_hears_of_it_with_a_later_sync() {
     ok(&folder, &["host", "use", &carrier.url]).await;
     carrier.fail(Call::Detach, Fate::LostBefore);
     let told = ok(&folder, &["host", "leave", &carrier.url, "--force"]).await;
-    assert!(told.contains("wasn't told"), "{told}");
+    assert!(told.contains("Could not notify"), "{told}");
     assert_eq!(carrier.attached().len(), 1);
 
     carrier.state().serves = Some(0);

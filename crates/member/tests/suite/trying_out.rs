@@ -55,14 +55,14 @@ async fn everything_a_newcomer_should_see_happens_in_order() {
     );
     let told = String::from_utf8(told).unwrap();
     for line in [
-        "host stored every one",
+        "host stored all of them",
         "all 200 records",
         "000001-c.seg",
         "199 records",
     ] {
         assert!(told.contains(line), "{line:?} is not in:\n{told}");
     }
-    assert_eq!(told.matches("stored every one").count(), 1);
+    assert_eq!(told.matches("stored all of them").count(), 1);
 }
 
 #[tokio::test]
@@ -73,5 +73,5 @@ async fn a_host_that_does_not_carry_the_space_is_told() {
     let bucket = async || Ok(Vec::new());
     let error = try_out(&url, TryOptions::default(), carry, bucket, &mut |_| {}).await;
     let error = format!("{:#}", error.unwrap_err());
-    assert_eq!(error, "giving the host the space: no room");
+    assert_eq!(error, "adding the space to the host: no room");
 }

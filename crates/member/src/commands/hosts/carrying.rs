@@ -40,7 +40,7 @@ pub(in crate::commands) async fn keep_carried(
         match tell_what_to_carry(folder, &host, patience, out).await {
             Ok(is_new) if is_new => patience = patience.for_new_spaces(),
             Ok(_) => {}
-            Err(error) => writeln!(out, "Not up to date: {}", plain(&told(&error)))?,
+            Err(error) => writeln!(out, "Could not update a host: {}", plain(&told(&error)))?,
         }
         // By its subscription: of two devices that began with a host at once one gave way, and finds out
         // here which the account has there now.
@@ -58,12 +58,14 @@ pub(super) async fn tell_what_to_carry(
     mut patience: Patience,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<bool> {
-    let node = host.node().context("this host takes no devices")?;
+    let node = host
+        .node()
+        .context("the host does not advertise a sync endpoint")?;
     let spaces = known_spaces(folder)?;
     let mut carry = carry_entry(folder, host, &node)?;
     let url = &host.url;
     let anew = format!(
-        "`holdfast member host leave {url}` ends it here too, and `host use` after that begins anew"
+        "run `holdfast member host leave {url}`, then `holdfast member host use {url}` to subscribe again"
     );
     let write = |carry: &mut Replica| {
         ensure!(
@@ -79,11 +81,12 @@ pub(super) async fn tell_what_to_carry(
     let synced = level_own(folder, &mut carry, &node, patience, write, out).await;
     let synced = synced.map_err(|error| match is_not_let_in(&error) {
         true => anyhow!(
-            "the host takes no word on it any more. Another device of this account may have left it, or the subscription is over: `holdfast member host status` tells. {anew}"
+            "the host rejects the carry space: another device may have left the host, or the \
+             subscription has ended (see `holdfast member host status`); {anew}"
         ),
         false => error,
     });
-    let synced = synced.with_context(|| format!("telling {url} what to carry"))?;
+    let synced = synced.with_context(|| format!("sending the list of spaces to {url}"))?;
     let is_new = synced.wrote > 0;
     if is_new {
         patience = patience.for_new_spaces();
@@ -92,7 +95,7 @@ pub(super) async fn tell_what_to_carry(
     if let Some(mut registry) = registry_entry(folder)? {
         let nothing = |_: &mut Replica| Ok(Upkeep::default());
         let synced = level_own(folder, &mut registry, &node, patience, nothing, out).await;
-        synced.with_context(|| format!("bringing the account's registry to {url}"))?;
+        synced.with_context(|| format!("syncing the account registry with {url}"))?;
     }
     Ok(is_new)
 }

@@ -30,9 +30,7 @@ pub(super) async fn keep_space(
         match is_unpaid {
             true => {
                 let id = SubscriptionId::Space(id);
-                anyhow!(
-                    "{words}. Pay for {id}, as the host's price and terms say, and run this again"
-                )
+                anyhow!("{words}. Pay for the subscription {id} and run this command again")
             }
             false => anyhow!(words),
         }
@@ -46,10 +44,15 @@ pub(super) async fn keep_space(
     if entry.add_node(&pinned(&peer, described.did)) {
         folder.save_space(&entry)?;
     }
-    writeln!(out, "{} keeps {:?}", plain(&described.name), name(&entry))?;
+    writeln!(
+        out,
+        "{} now hosts {:?}",
+        plain(&described.name),
+        name(&entry)
+    )?;
     for line in lines(&status, UnixTime::now().seconds()) {
         writeln!(out, "  {line}")?;
     }
-    writeln!(out, "`holdfast member sync` brings it there.")?;
+    writeln!(out, "Run `holdfast member sync` to upload it.")?;
     Ok(())
 }

@@ -29,7 +29,8 @@ pub(super) async fn leave(
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<()> {
     let origin = typed_origin(&args.url)?;
-    let unknown = "this account doesn't use that host, as far as this device knows: `holdfast member host status` lists those it uses";
+    let unknown =
+        "this account does not use that host: run `holdfast member host status` to list its hosts";
     let Some(registry) = registry_entry(folder)? else {
         bail!(unknown);
     };
@@ -44,8 +45,8 @@ pub(super) async fn leave(
     {
         let paid_until = day(said.status.paid_until);
         bail!(
-            "it is paid there until {paid_until}, which is of no use to this account once it left. \
-             `--give-up-paid-time` leaves all the same"
+            "the subscription is paid until {paid_until}, and leaving forfeits the remaining \
+             time: use `--give-up-paid-time` to leave anyway"
         );
     }
     let detached = client.subscriber(host.host, host.key()).detach().await;
@@ -53,14 +54,14 @@ pub(super) async fn leave(
     match &detached {
         Ok(_) => writeln!(
             out,
-            "{} carries nothing for this account any more.",
+            "{} no longer hosts spaces for this account.",
             plain(&host.name)
         )?,
         Err(error) if !args.force => bail!(
-            "{error}. Nothing was changed here, and the host may still carry this account's spaces. \
-             `--force` leaves all the same"
+            "{error}. Nothing was changed locally, and the host may still carry this account's \
+             spaces. Use `--force` to leave anyway"
         ),
-        Err(error) => writeln!(out, "The host wasn't told: {error}")?,
+        Err(error) => writeln!(out, "Could not notify the host: {error}")?,
     }
 
     // What a later try goes by goes last of all. A carry space that is left then is forgotten with the
@@ -79,11 +80,15 @@ pub(super) async fn leave(
         drop(registry);
         close_what_is_left(folder, Patience::new(CLOSE_TIMEOUT), out).await?;
     }
-    writeln!(out, "This account's spaces aren't synced there any more.")?;
+    writeln!(
+        out,
+        "This account's spaces are no longer synced with that host."
+    )?;
     if detached.is_err() {
         writeln!(
             out,
-            "The host may carry them until the subscription ends. `holdfast member sync` tells it to stop, for 30 days, as soon as it answers."
+            "The host may carry them until the subscription ends. For the next 30 days, \
+             `holdfast member sync` will retry notifying it."
         )?;
     }
     Ok(())

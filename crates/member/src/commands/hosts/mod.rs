@@ -23,26 +23,25 @@ pub(super) use carrying::{keep_carried, uses_hosts};
 /// `holdfast member host`
 #[derive(Clone, Debug, Subcommand)]
 pub enum HostCommand {
-    /// Have a host carry this account's spaces, and sync them there from now on. Run again, it goes on
-    /// where it was cut off.
+    /// Subscribe to a host and sync this account's spaces with it. Repeat the command to resume.
     Use(UseArgs),
-    /// Ask the hosts this account uses how its subscriptions stand.
+    /// Show the status of this account's subscriptions.
     Status(StatusArgs),
-    /// Use a host no more: it lets go of what it carried for this account alone.
+    /// Stop using a host. It releases the spaces that it carried only for this account.
     Leave(LeaveArgs),
-    /// Have a host keep one space for the space's own sake, whoever of its members subscribes there.
+    /// Host one space under its own subscription, independent of any account.
     KeepSpace(KeepSpaceArgs),
 }
 
 /// `holdfast member host use`
 #[derive(Clone, Debug, Args)]
 pub struct UseArgs {
-    /// The host's address, as `https://host.example`, or `http://` on this machine.
+    /// The host's URL, such as `https://host.example`; `http://` is allowed for localhost.
     pub url: String,
-    /// Seconds until each space must be level there.
+    /// Sync timeout for each space, in seconds.
     #[arg(long, default_value_t = 60)]
     pub timeout: u64,
-    /// Tell how the subscription stands, as JSON, and nothing else.
+    /// Print only the subscription status, as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -50,9 +49,9 @@ pub struct UseArgs {
 /// `holdfast member host status`
 #[derive(Clone, Debug, Args)]
 pub struct StatusArgs {
-    /// The host's address; without one, all that this account uses.
+    /// The host's URL. Defaults to all hosts of this account.
     pub url: Option<String>,
-    /// Tell it as JSON, a line for each host.
+    /// Print one line of JSON per host.
     #[arg(long)]
     pub json: bool,
 }
@@ -60,12 +59,12 @@ pub struct StatusArgs {
 /// `holdfast member host leave`
 #[derive(Clone, Debug, Args)]
 pub struct LeaveArgs {
-    /// The host's address.
+    /// The host's URL.
     pub url: String,
-    /// Leave also where the host doesn't answer, or says no. It is told by later syncs, if it can be.
+    /// Leave even if the host is unreachable or refuses. Later syncs retry notifying it.
     #[arg(long)]
     pub force: bool,
-    /// Leave also where time is paid for. Who comes back begins with a new subscription.
+    /// Leave even if paid time remains. That time is forfeited.
     #[arg(long)]
     pub give_up_paid_time: bool,
 }
@@ -73,9 +72,9 @@ pub struct LeaveArgs {
 /// `holdfast member host keep-space`
 #[derive(Clone, Debug, Args)]
 pub struct KeepSpaceArgs {
-    /// The host's address.
+    /// The host's URL.
     pub url: String,
-    /// Which space.
+    /// The space to use.
     #[command(flatten)]
     pub which: WhichSpace,
 }
@@ -95,8 +94,8 @@ pub(super) async fn run(
 
 /// A host's address as a person gives it.
 fn typed_origin(url: &str) -> anyhow::Result<String> {
-    let form = "as https://host.example, or http:// on this machine";
-    origin(url).with_context(|| format!("{url:?} is no host's address, {form}"))
+    let form = "https://host.example, or http:// for localhost";
+    origin(url).with_context(|| format!("invalid host URL {url:?} (use {form})"))
 }
 
 /// What a host says of itself, and where it takes devices.
@@ -109,7 +108,7 @@ async fn describe(
     let described = described.map_err(|error| with_advice(error, folder, None))?;
     let peer = described.peer.as_deref();
     let peer = peer.and_then(|peer| peer_address(origin, peer));
-    let peer = peer.context("this host says of no address where it takes devices")?;
+    let peer = peer.context("the host does not advertise a sync endpoint")?;
     Ok((described, peer))
 }
 
@@ -131,31 +130,33 @@ fn advice(error: &CallError, folder: &MemberFolder, host: Option<&UsedHost>) -> 
             ..
         } => (*status, *retry_after),
         CallError::NoHost(_) => {
-            return Some("Is this the address of a host that takes subscriptions?".to_owned());
+            return Some(
+                "Check that the URL is that of a host that accepts subscriptions".to_owned(),
+            );
         }
         _ => return None,
     };
     let later = match retry_after {
         Some(seconds) => format!("in {seconds} s"),
-        None => "in a while".to_owned(),
+        None => "later".to_owned(),
     };
     let advice = match status {
-        300..=399 => "Redirects are not followed: use the host's final address.".to_owned(),
-        401 => "A host takes what was signed within 5 minutes of its time: is this device's clock right?".to_owned(),
+        300..=399 => "Redirects are not followed: use the host's final URL".to_owned(),
+        401 => "Check this device's clock: it must be within 5 minutes of the host's".to_owned(),
         402 => {
             let subscription = host.map(|host| host.key().did().to_string());
             format!(
-                "Pay for the subscription {}, as the host's price and terms say, and run this again",
+                "Pay for the subscription {} and run this command again",
                 subscription.unwrap_or_default()
             )
         }
         403 => format!(
-            "Its operator can name this account, {}; run this again then",
+            "Ask the operator to add the account {} to the allowlist, then run this command again",
             folder.account().did()
         ),
-        404 => "Is this the address of a host that takes subscriptions?".to_owned(),
-        429 => format!("It was asked too often: run this again {later}"),
-        500.. => format!("That is the host's own trouble: run this again {later}"),
+        404 => "Check that the URL is that of a host that accepts subscriptions".to_owned(),
+        429 => format!("Rate limited: try again {later}"),
+        500.. => format!("The host has a server error: try again {later}"),
         _ => return None,
     };
     Some(advice)

@@ -56,18 +56,21 @@ pub(super) async fn status(
         };
         tell(&host, &standing, args.json, out)?;
     }
-    ensure!(failed == 0, "{failed} of {all} hosts gave no good answer");
+    ensure!(
+        failed == 0,
+        "the status request failed for {failed} of {all} hosts"
+    );
     Ok(())
 }
 
 fn none_used(asked: Option<&str>, json: bool, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
     if let Some(asked) = asked {
-        bail!("this account doesn't use the host at {asked}, as far as this device knows");
+        bail!("this account does not use the host at {asked}");
     }
     if !json {
         writeln!(
             out,
-            "This account uses no host yet: `holdfast member host use <address>`"
+            "This account has no host yet. Add one with `holdfast member host use <url>`."
         )?;
     }
     Ok(())
@@ -90,14 +93,11 @@ pub(super) fn tell(
     }
     writeln!(out, "{} ({})", plain(&host.name), plain(&host.url))?;
     if let Some(error) = error {
-        writeln!(out, "  no good answer now: {error}")?;
+        writeln!(out, "  status request failed: {error}")?;
     }
     match status {
         Some(status) => tell_status(host, status, now, out),
-        None => Ok(writeln!(
-            out,
-            "  It never said how the subscription stands."
-        )?),
+        None => Ok(writeln!(out, "  No earlier status is available.")?),
     }
 }
 
@@ -116,7 +116,8 @@ pub(super) fn tell_status(
         let url = plain(&host.url);
         writeln!(
             out,
-            "It carries nothing for this account: `holdfast member host use {url}` has it do so, `host leave` ends it here too"
+            "The host carries no spaces for this account. Run `holdfast member host use {url}` \
+             to resume, or `host leave` to remove it."
         )?;
     }
     Ok(())
@@ -131,14 +132,18 @@ pub(super) fn day(seconds: u64) -> String {
 /// What a status says, for people, a line for each thing.
 pub(super) fn lines(status: &Status, now: u64) -> Vec<String> {
     let state = match status.state {
-        State::None => "none: the host knows of no subscription",
+        State::None => "none: the host has no such subscription",
         State::Active => "active",
-        State::Grace => "in grace: it isn't paid, and ends soon",
-        State::Lapsed => "lapsed: it isn't paid",
+        State::Grace => "grace period: unpaid and ending soon",
+        State::Lapsed => "lapsed: unpaid",
     };
     let mut lines = vec![format!("state    {state}")];
     if status.paid_until > 0 {
-        let renews = if status.renews { ", and renews" } else { "" };
+        let renews = if status.renews {
+            ", renews automatically"
+        } else {
+            ""
+        };
         lines.push(format!("paid     until {}{renews}", day(status.paid_until)));
     }
     lines.push(format!("spaces   {}", status.spaces));
@@ -147,10 +152,10 @@ pub(super) fn lines(status: &Status, now: u64) -> Vec<String> {
         .map(|quota| format!(" of {}", HumanBytes(quota)));
     if let Some(bytes) = status.bytes {
         let quota = quota.unwrap_or_default();
-        lines.push(format!("takes    {}{quota}", HumanBytes(bytes)));
+        lines.push(format!("storage  {}{quota}", HumanBytes(bytes)));
     } else if let Some(quota) = quota {
         lines.push(format!(
-            "takes    at most{}",
+            "storage  at most{}",
             quota.trim_start_matches(" of")
         ));
     }
@@ -160,7 +165,7 @@ pub(super) fn lines(status: &Status, now: u64) -> Vec<String> {
             "full     since {since}: no new spaces or files are accepted"
         ));
     }
-    lines.push(format!("said     {}", ago(now.saturating_sub(status.at))));
+    lines.push(format!("updated  {}", ago(now.saturating_sub(status.at))));
     lines
 }
 
@@ -242,12 +247,12 @@ mod tests {
     #[test]
     fn a_status_is_told_in_words() {
         let expected = [
-            "state    in grace: it isn't paid, and ends soon",
-            "paid     until 2026-09-21, and renews",
+            "state    grace period: unpaid and ending soon",
+            "paid     until 2026-09-21, renews automatically",
             "spaces   3",
-            "takes    15.00 GiB of 10.00 GiB",
+            "storage  15.00 GiB of 10.00 GiB",
             "full     since 2026-09-21: no new spaces or files are accepted",
-            "said     2 hours ago",
+            "updated  2 hours ago",
         ];
         assert_eq!(lines(&status(), NOW), expected);
     }
@@ -263,10 +268,10 @@ mod tests {
             ..status()
         };
         let expected = [
-            "state    lapsed: it isn't paid",
+            "state    lapsed: unpaid",
             "spaces   3",
-            "takes    at most 10.00 GiB",
-            "said     just now",
+            "storage  at most 10.00 GiB",
+            "updated  just now",
         ];
         assert_eq!(lines(&plain, NOW), expected);
     }

@@ -69,7 +69,7 @@ pub(super) async fn use_host(
         }
         ensure!(
             host.generation < last_generation,
-            "the host accepts carry spaces but does not carry them: ask its operator"
+            "the host accepted the carry space but does not carry it: contact its operator"
         );
         // Another device closed this generation, and this one has not seen its registry.
         let closed = own_space::carry_space(folder.account(), &host.host, host.generation)?;
@@ -93,7 +93,7 @@ pub(super) async fn use_host(
     }
     ensure!(
         level.failed == 0,
-        "{} of {} spaces aren't level with the host yet: run this again",
+        "{} of {} spaces are not yet in sync with the host: run this command again",
         level.failed,
         level.all
     );
@@ -110,7 +110,7 @@ fn tell_description(
     writeln!(out, "{} ({origin})", shown(&described.name))?;
     match &described.price {
         Some(price) => writeln!(out, "  price    {}", shown(price))?,
-        None if described.is_free => writeln!(out, "  price    none")?,
+        None if described.is_free => writeln!(out, "  price    free")?,
         None => {}
     }
     if let Some(terms) = &described.terms {
@@ -142,7 +142,7 @@ async fn registry_of(
     match level_own(folder, &mut entry, node, patience, nothing, out).await {
         Ok(_) => {}
         Err(error) if is_not_let_in(&error) => {}
-        Err(error) => return Err(error.context("asking the host what it has of this account")),
+        Err(error) => return Err(error.context("fetching the account registry from the host")),
     }
     open_own(folder, &entry, out)
 }
@@ -180,8 +180,8 @@ fn check_did(host: &UsedHost, described: &DescribedHost) -> anyhow::Result<()> {
     let url = &host.url;
     ensure!(
         host.host == described.did,
-        "another host answers at {url} than the one this account uses: it has another key. \
-         `holdfast member host leave {url} --force`, then this again, begins with it"
+        "the host at {url} has a different key than the one this account knows. If you trust the \
+         new key, run `holdfast member host leave {url} --force` and repeat this command"
     );
     Ok(())
 }
@@ -193,12 +193,14 @@ fn keep_invite(
     host: &UsedHost,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<String> {
-    let node = host.node().context("expected a host that takes peers")?;
+    let node = host
+        .node()
+        .context("the host does not advertise a sync endpoint")?;
     let mut carry = open_own(folder, &carry_entry(folder, host, &node)?, out)?;
     let id = carry.space().id();
     let now = UnixTime::now();
     let key = carry.space().current_key().cloned();
-    let key = key.context("this device lacks the key of its own carry space")?;
+    let key = key.context("this device does not have the key of its carry space")?;
     let invite = own_space::invite_to(&mut carry, &key, now)?;
     explained(keep_carrier(registry, &id, host, now))?;
     Ok(invite)
@@ -218,7 +220,9 @@ async fn level_all(
     json: bool,
     out: &mut (dyn Write + Send),
 ) -> anyhow::Result<Level> {
-    let node = host.node().context("expected a host that takes peers")?;
+    let node = host
+        .node()
+        .context("the host does not advertise a sync endpoint")?;
     let mut spaces = folder.spaces()?;
     spaces.retain(|entry| entry.purpose == Purpose::Records && entry.is_synced_with(&node));
     let mut failed = 0;
@@ -236,14 +240,16 @@ async fn level_all(
         match synced {
             Ok(_) => {
                 let held = replica.holdings().len();
-                writeln!(out, "  level    {:?} (versions {held})", name(entry))?;
+                writeln!(out, "  synced   {:?} (versions {held})", name(entry))?;
             }
             Err(error) => {
                 let why = match is_not_let_in(&error) {
-                    true => "the host doesn't hold it: there may be no room for it".to_owned(),
+                    true => {
+                        "the host does not carry it; the subscription may be over quota".to_owned()
+                    }
                     false => plain(&told(&error)),
                 };
-                writeln!(out, "  not yet  {:?}: {why}", name(entry))?;
+                writeln!(out, "  failed   {:?}: {why}", name(entry))?;
             }
         }
     }

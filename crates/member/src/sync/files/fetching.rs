@@ -24,19 +24,19 @@ const REQUESTS: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NotFetched {
     /// The peer doesn't have it, or not all of it.
-    #[error("it doesn't have the whole file")]
+    #[error("the peer does not have the complete file")]
     Missing,
     /// What the peer sent isn't the file.
-    #[error("it sent other bytes than the file's")]
+    #[error("the peer sent data that does not match the file")]
     Garbage,
     /// The peer sent nothing for too long, or next to nothing.
-    #[error("it sent too little of the file for too long")]
+    #[error("the transfer stalled")]
     Silent,
     /// No version kept whole names the file any more.
-    #[error("no record names the file any more")]
+    #[error("no record references the file any more")]
     Unnamed,
     /// What came couldn't be kept here.
-    #[error("the file couldn't be kept here: {0}")]
+    #[error("cannot store the file locally: {0}")]
     NotKept(io::ErrorKind),
 }
 
