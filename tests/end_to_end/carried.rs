@@ -198,7 +198,7 @@ async fn paid_time_is_given_up_by_nobody_who_doesnt_say_so() {
     kit.secret(subscription);
     let client = AdminClient::new(&kit.config().data);
     let path = format!("/admin/subscriptions/{subscription}/paid-until");
-    let paid = br#"{"at":4102444800}"#.to_vec();
+    let paid = br#"{"paid_until":4102444800}"#.to_vec();
     let paid = client.call::<serde_json::Value>(Method::PUT, &path, paid);
     paid.await.unwrap();
 

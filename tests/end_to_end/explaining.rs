@@ -117,7 +117,7 @@ async fn a_space_is_explained_alike_at_a_running_host_at_a_stopped_one_and_from_
     let output = explain(&[&bundle[..], &of_record].concat()).await;
     let said = String::from_utf8(output.stdout).unwrap();
     assert!(
-        said.contains("withdrawn (access-taken), by 03 §5.1.4"),
+        said.contains("withdrawn (access-removed), by 03 §5.1.4"),
         "{said}"
     );
     assert!(said.contains(&removal.id().to_string()), "{said}");
@@ -158,7 +158,7 @@ fn files_of(overview: &Object) -> &Object {
 fn why(files: &Object) -> Vec<&str> {
     let waiting = files.get("waiting").and_then(Value::as_array).unwrap();
     let waiting = waiting.iter().map(|file| file.as_object().unwrap());
-    waiting.map(|file| text(file, "why")).collect()
+    waiting.map(|file| text(file, "reason")).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -186,7 +186,12 @@ async fn a_file_says_whether_it_waits_for_a_device_or_for_its_space() {
     let folder = kit.config().data;
     let (id, data) = (space.id().to_string(), folder.to_str().unwrap());
     // As the store has whether a space takes in everything, `sys.*` alone, is frozen, or gets no files.
-    let all = [(0, "device"), (1, "not-held"), (2, "frozen"), (3, "full")];
+    let all = [
+        (0, "not-received"),
+        (1, "carry-space-only"),
+        (2, "frozen"),
+        (3, "quota-reached"),
+    ];
     for (takes, expected) in all {
         meddle(&folder, &format!("UPDATE spaces SET takes = {takes}")).await;
         let told = explained(&["--space", &id, "--data", data]).await;

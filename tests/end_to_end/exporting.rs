@@ -78,7 +78,7 @@ async fn a_space_leaves_a_running_host_and_is_the_same_at_another() {
             there.stop().await;
         }
         let told = run(&there, &["import", file]).await;
-        assert!(!told.contains("left out"), "{told}");
+        assert!(!told.contains("skipped"), "{told}");
         if !is_running {
             there.restart().await;
         }
@@ -239,12 +239,12 @@ async fn files_that_are_damaged_are_told_before_the_space_is_anywhere_else() {
     let export = ["export", &id, "--to", tar];
     let output = holdfast(&adding.kit, &export).await;
     let told = String::from_utf8(output.stdout).unwrap();
-    assert!(told.contains("1 files are damaged"), "{told}");
+    assert!(told.contains("1 file damaged"), "{told}");
     assert!(!output.status.success());
     // All else is in it.
     let there = Kit::start().await;
     let told = run(&there, &["import", tar]).await;
-    assert!(told.contains("1 files, 1 left out: damaged"), "{told}");
+    assert!(told.contains("1 file, 1 skipped (damaged)"), "{told}");
     there.until_restored(1).await;
     there.finish().await;
     adding.kit.finish().await;

@@ -179,7 +179,7 @@ async fn a_file_outlives_the_database_and_damage_is_found_and_mended() {
     assert!(whole.is_good() && whole.files == 1);
     flip(&adding.in_bucket()[0]);
     let found = verify(&config, &["--repair"]).await;
-    assert_eq!(found.differing.len(), 1);
+    assert_eq!(found.inconsistent_spaces.len(), 1);
     // Once what is damaged is gone it is fetched anew.
     adding.kit.restart().await;
     let is_wanted = async || {
@@ -195,7 +195,7 @@ async fn a_file_outlives_the_database_and_damage_is_found_and_mended() {
     adding.bring_again(&file).await;
     assert!(adding.fetched(&file).await == bytes);
     adding.kit.stop().await;
-    assert!(verify(&config, &[]).await.differing.is_empty());
+    assert!(verify(&config, &[]).await.inconsistent_spaces.is_empty());
 }
 
 async fn goes_on(mut adding: Adding) {

@@ -20,7 +20,7 @@ async fn pay(kit: &Kit, subscription: &str, days: i64) {
     let at = now.as_secs().saturating_add_signed(days * DAY);
     let client = AdminClient::new(&kit.config().data);
     let path = format!("/admin/subscriptions/{subscription}/paid-until");
-    let body = json!({ "at": at }).to_string().into_bytes();
+    let body = json!({ "paid_until": at }).to_string().into_bytes();
     let paid = client.call::<Value>(Method::PUT, &path, body);
     paid.await.unwrap();
 }
@@ -97,7 +97,11 @@ async fn who_stops_paying_is_served_for_a_while_and_can_come_back() {
 
     pay(&kit, subscription, -31).await;
     let swept = sweep(&kit).await;
-    assert_eq!((swept.ran, swept.forgotten), (true, 1), "{swept:?}");
+    assert_eq!(
+        (swept.ran, swept.deleted_subscriptions),
+        (true, 1),
+        "{swept:?}"
+    );
     assert!(synced(&kit, &second).await.is_err(), "it isn't served");
     // Who pays again has all that was there.
     pay(&kit, subscription, 30).await;
@@ -107,7 +111,11 @@ async fn who_stops_paying_is_served_for_a_while_and_can_come_back() {
 
     pay(&kit, subscription, -31).await;
     let swept = sweep(&kit).await;
-    assert_eq!((swept.ran, swept.forgotten), (true, 1), "{swept:?}");
+    assert_eq!(
+        (swept.ran, swept.deleted_subscriptions),
+        (true, 1),
+        "{swept:?}"
+    );
     // Months later nothing is left of it.
     change(
         &mut kit,

@@ -73,7 +73,7 @@ async fn nobody_without_the_token_asks_anything_of_a_host() {
             .map(|token| format!("Authorization: Bearer {token}\r\n"))
             .unwrap_or_default();
         let request = format!(
-            "GET /admin/carried HTTP/1.1\r\nHost: {address}\r\n{shown}Connection: close\r\n\r\n"
+            "GET /admin/spaces HTTP/1.1\r\nHost: {address}\r\n{shown}Connection: close\r\n\r\n"
         );
         let answer = http(address, request.as_bytes(), WAIT).await.unwrap();
         assert_eq!(answer.status, expected);
@@ -92,9 +92,9 @@ async fn what_is_no_space_is_refused_with_what_was_expected() {
     let mut changed = space.as_handed_around();
     changed.as_object_mut().unwrap().insert("name", "another");
     for (bytes, expected) in [
-        (b"no json".to_vec(), "expected a space as JSON"),
-        (b"{}".to_vec(), "can't be held"),
-        (changed.canonical(), "can't be held"),
+        (b"no json".to_vec(), "not valid JSON"),
+        (b"{}".to_vec(), "constitution is invalid"),
+        (changed.canonical(), "constitution is invalid"),
     ] {
         std::fs::write(&file, bytes).unwrap();
         let added = holdfast(&folder, &["carry", "add", file.to_str().unwrap()]).await;

@@ -55,7 +55,7 @@ async fn member_and_bucket_trust_the_cas_named_by_the_environment() {
         ("HOLDFAST_BUCKET_SECRET", OWNER.1),
     ];
     let error = run(folder, &restore, &variables).await.unwrap_err();
-    assert!(error.contains("nothing in the bucket"), "{error}");
+    assert!(error.contains("nothing to restore"), "{error}");
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ async fn a_space_is_found_where_another_device_had_it_kept_and_after_all_was_los
     kit.restart().await;
     let swept = sweep(&kit).await;
     assert!(swept.ran);
-    assert_eq!((swept.forgotten, swept.unexplained), (0, 0));
+    assert_eq!((swept.deleted_subscriptions, swept.released_spaces), (0, 0));
     kit.until_restored(1).await;
     member(&third, &["join", card]).await;
     member(&third, &["sync", "--node", &node(&kit)]).await;
@@ -79,31 +79,31 @@ async fn an_operator_says_until_when_a_space_is_paid_and_what_it_may_take() {
         .await
         .unwrap();
     let shown = operator.asks(&["subscription", &space]).await.unwrap();
-    assert!(shown.contains("Its pass wasn't handed over."), "{shown}");
+    assert!(shown.contains("pass has not been submitted."), "{shown}");
     member(&folder, &keep).await;
     member(&folder, &["sync"]).await;
     operator.asks(&["quota", &space, "20GB"]).await.unwrap();
     let shown = operator.asks(&["subscription", &space]).await.unwrap();
     for expected in [
-        &format!("space:{space}  active, paid until 2096-10-01  up to 18.63 GiB"),
+        &format!("space:{space}  active, paid until 2096-10-01  quota 18.63 GiB"),
         &format!("{space}  "),
-        "  carried",
+        "  hosted",
     ] {
         assert!(shown.contains(expected), "{shown}");
     }
     let why = operator.asks(&["space", &space]).await.unwrap();
-    let pays = format!("space:{space} pays for it, and has its pass.");
-    assert!(why.contains("  held") && why.contains(&pays), "{why}");
+    let pays = format!("Paid for by its own subscription space:{space}.");
+    assert!(why.contains("  hosted") && why.contains(&pays), "{why}");
 
     // An earlier day than before ends it.
     operator
         .asks(&["paid-until", &space, "2020-01-01"])
         .await
         .unwrap();
-    assert_eq!(sweep(&kit).await.forgotten, 1);
+    assert_eq!(sweep(&kit).await.deleted_subscriptions, 1);
     let why = operator.asks(&["space", &space]).await.unwrap();
     assert!(
-        why.contains("not held") && why.contains("Nobody asks for it."),
+        why.contains("not hosted") && why.contains("No subscription references it."),
         "{why}"
     );
     try_member(&folder, &["sync"]).await.unwrap_err();

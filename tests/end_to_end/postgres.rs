@@ -63,7 +63,7 @@ async fn an_operator_migrates_and_has_spaces_held_on_postgres() {
     assert!(
         said(&early).contains(&format!(
             "the database schema is at version 0, but this release uses version {last}; \
-             `holdfast migrate` brings an older one up to date"
+             run `holdfast migrate` to upgrade it"
         )),
         "{}",
         said(&early)

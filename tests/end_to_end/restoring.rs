@@ -116,7 +116,7 @@ async fn a_host_with_a_lost_database_refuses_to_start_until_it_is_restored() {
     let output = program.output().await.unwrap();
     let told = String::from_utf8(output.stdout).unwrap();
     assert!(
-        !output.status.success() && told.contains("2 more spaces"),
+        !output.status.success() && told.contains("2 spaces missing from the database"),
         "{told}"
     );
 

@@ -229,13 +229,13 @@ async fn start_up_waits_out_a_bucket_outage_but_not_a_misconfiguration() {
     let node = cluster.define(Role::Front);
     for flag in ["--bucket-url=s3://missing", "--bucket-key-id=unknown"] {
         let text = output_of(cluster.command(node, "serve").arg(flag).as_std_mut(), false);
-        assert!(text.contains("the bucket does not work"), "{text}");
+        assert!(text.contains("bucket check failed"), "{text}");
     }
     let metrics = cluster[node].metrics_address();
     cluster[node].proxy(Route::Bucket).reset();
     tokio::select! {
         () = cluster.start(node) => panic!("ready without a bucket"),
-        () = async { eventually!(answers(metrics, "/ready", 503, "bucket does not work").await) } => {}
+        () = async { eventually!(answers(metrics, "/ready", 503, "bucket check failed").await) } => {}
     }
     assert!(answers(metrics, "/live", 200, "").await);
     cluster[node].proxy(Route::Bucket).heal();

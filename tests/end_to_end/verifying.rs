@@ -122,9 +122,12 @@ async fn nothing_differs_in_what_a_host_stored_of_a_living_space() {
         let stopped = fill(visibility, 300).await;
         let report = verify(&stopped.kit.config(), &[]).await;
         let told = report.told(false).unwrap();
-        assert!(report.is_good() && report.differing.is_empty(), "{told}");
+        assert!(
+            report.is_good() && report.inconsistent_spaces.is_empty(),
+            "{told}"
+        );
         assert!(report.versions > 450 && report.segments > 1, "{told}");
-        assert_eq!(report.left_over, 0);
+        assert_eq!(report.orphaned_segments, 0);
         let id = stopped.space.id().to_string();
         let one = verify(&stopped.kit.config(), &[&id]).await;
         assert_eq!(one.versions, report.versions);
@@ -145,7 +148,7 @@ async fn the_command_says_by_its_exit_code_whether_anything_differs() {
     let told = json::read(&good.stdout, json::MESSAGE_DEPTH).unwrap();
     let told = told.into_object().unwrap();
     assert_eq!(told.get("spaces"), Some(&1_u32.into()));
-    assert_eq!(told.get("differing"), Some(&Vec::new().into()));
+    assert_eq!(told.get("inconsistent_spaces"), Some(&Vec::new().into()));
 
     flip(&segments(&data)[0]);
     let bad = run().await;
@@ -157,7 +160,7 @@ async fn the_command_says_by_its_exit_code_whether_anything_differs() {
     let running = run().await;
     assert!(!running.status.success() && running.stdout.is_empty());
     let told = String::from_utf8(running.stderr).unwrap();
-    assert!(told.contains("must be stopped first"), "{told}");
+    assert!(told.contains("stop the host first"), "{told}");
     stopped.kit.finish().await;
 }
 
@@ -191,7 +194,7 @@ async fn a_host_on_postgres_is_verified_beside_it_and_mended_once_it_is_stopped(
     found_is(&mended, &[("damaged", "bucket"), ("totals", "bucket")]);
     assert!(mended.is_good(), "{}", mended.told(false).unwrap());
     serves_all(&filled, &filled.kit.config()).await;
-    assert!(verify(&config, &[]).await.differing.is_empty());
+    assert!(verify(&config, &[]).await.inconsistent_spaces.is_empty());
 }
 
 /// A copy of all a host stored, with a configuration for it.
@@ -264,13 +267,13 @@ async fn serves_all(stopped: &Stopped, config: &Config) {
 /// What was found of each kind and can be mended so, and nothing else.
 fn found_is(report: &Report, expected: &[(&str, &str)]) {
     let told = report.told(false).unwrap();
-    assert_eq!(report.differing.len(), 1, "{told}");
-    let counts = &report.differing[0].counts;
+    assert_eq!(report.inconsistent_spaces.len(), 1, "{told}");
+    let counts = &report.inconsistent_spaces[0].counts;
     let found = counts
         .iter()
         .flat_map(|(what, by)| by.keys().map(|mend| (*what, *mend)));
     assert_eq!(found.collect::<Vec<_>>(), expected, "{told}");
-    assert!(!report.is_good() || report.differing[0].repair.is_some());
+    assert!(!report.is_good() || report.inconsistent_spaces[0].repair.is_some());
 }
 
 /// Finds the damage, mends it, and finds nothing more once a host has run.
@@ -282,7 +285,10 @@ async fn is_found_and_mended(stopped: &Stopped, config: &Config, expected: &[(&s
     serves_all(stopped, config).await;
     let after = verify(config, &[]).await;
     let told = after.told(true).unwrap();
-    assert!(after.is_good() && after.differing.is_empty(), "{told}");
+    assert!(
+        after.is_good() && after.inconsistent_spaces.is_empty(),
+        "{told}"
+    );
 }
 
 /// A current note that is whole in the database and in the bucket.
@@ -409,8 +415,8 @@ async fn what_neither_has_whole_is_said_and_nothing_around_it_is_touched() {
     // What the database has whole is in the bucket again; the rest is as it was.
     let left = verify(&config, &[]).await;
     found_is(&left, &[("damaged", "devices"), ("segment", "devices")]);
-    let view = &left.differing[0];
+    let view = &left.inconsistent_spaces[0];
     assert_eq!(view.counts["damaged"]["devices"], 1);
-    let damaged = view.differences.iter().find(|it| it.what == "damaged");
+    let damaged = view.differences.iter().find(|it| it.kind == "damaged");
     assert_eq!(damaged.unwrap().reason, Some("body-mismatch"));
 }

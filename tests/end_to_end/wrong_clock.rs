@@ -56,7 +56,7 @@ impl Machine {
 
     async fn pay(&self, id: &str, days: i64) {
         let path = format!("/admin/subscriptions/{id}/paid-until");
-        let body = json!({ "at": days_from_now(days) })
+        let body = json!({ "paid_until": days_from_now(days) })
             .to_string()
             .into_bytes();
         let client = AdminClient::new(&self.path("data"));

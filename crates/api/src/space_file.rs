@@ -16,22 +16,24 @@ const MAX_BYTES: usize = 1 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum SpaceFileError {
     /// The file can't be read.
-    #[error("the file can't be read: {0}")]
+    #[error("cannot read the space file: {0}")]
     Io(#[from] std::io::Error),
     /// The file exceeds the size limit.
-    #[error("expected at most {MAX_BYTES} bytes of JSON, got {0} or more")]
-    TooLong(usize),
+    #[error("the space file exceeds {MAX_BYTES} bytes")]
+    TooLong,
     /// The file is not JSON.
-    #[error("expected a space as JSON, its constitution with its id: {0}")]
+    #[error(
+        "the space file is not valid JSON (expected the space's constitution with its id): {0}"
+    )]
     InvalidJson(#[from] json::ReadError),
     /// The constitution is invalid or unsupported.
-    #[error("the space can't be held: {0}")]
+    #[error("the space's constitution is invalid or unsupported: {0}")]
     Constitution(#[from] ConstitutionError),
     /// A read key for a public space.
-    #[error("a read key was given, and the space is public: it has none")]
+    #[error("a public space has no read key; omit it")]
     ReadKeyOfPublic,
     /// The read key is malformed.
-    #[error("expected the read key as a did:key of P-256, 57 characters")]
+    #[error("invalid read key: expected a P-256 did:key of 57 characters")]
     ReadKey,
 }
 
@@ -64,7 +66,7 @@ fn read_text(path: &Path) -> Result<String, SpaceFileError> {
 
 fn constitution(bytes: &[u8]) -> Result<Constitution, SpaceFileError> {
     if bytes.len() > MAX_BYTES {
-        return Err(SpaceFileError::TooLong(bytes.len()));
+        return Err(SpaceFileError::TooLong);
     }
     let value: Value = json::read(bytes, json::MESSAGE_DEPTH)?;
     Ok(Constitution::check(value)?)

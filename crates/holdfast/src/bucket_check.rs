@@ -15,7 +15,9 @@ use crate::open_bucket::BesideHost;
 /// # Errors
 /// There is no bucket to try, or nowhere to tell it.
 pub async fn run(config: &Config, as_json: bool, out: &mut impl Write) -> Result<bool> {
-    let opened = BesideHost::open(config).await.context("the bucket")?;
+    let opened = BesideHost::open(config)
+        .await
+        .context("cannot open the bucket")?;
     let mut is_good = true;
     let mut written = Ok(());
     opened
@@ -28,7 +30,7 @@ pub async fn run(config: &Config, as_json: bool, out: &mut impl Write) -> Result
         })
         .await;
     opened.close().await;
-    written.context("nothing can be printed")?;
+    written.context("cannot write to standard output")?;
     Ok(is_good)
 }
 

@@ -35,7 +35,7 @@ pub async fn add(config: &Config, file: &Path, read_key: Option<&str>) -> Result
     };
     let body = serde_json::to_vec(&request)?;
     match client(config)
-        .call::<CarriedView>(Method::POST, "/admin/carried", body)
+        .call::<CarriedView>(Method::POST, "/admin/spaces", body)
         .await
     {
         Ok(carried) => Ok(carried),
@@ -63,8 +63,8 @@ pub async fn list(config: &Config) -> Result<Vec<CarriedView>> {
     let mut carried: Vec<CarriedView> = Vec::new();
     loop {
         let path = match carried.last() {
-            Some(last) => format!("/admin/carried?after={}", last.space),
-            None => "/admin/carried".to_owned(),
+            Some(last) => format!("/admin/spaces?after={}", last.space),
+            None => "/admin/spaces".to_owned(),
         };
         match client(config)
             .call::<Vec<CarriedView>>(Method::GET, &path, Vec::new())
@@ -98,11 +98,11 @@ async fn list_stored(config: &Config) -> Result<Vec<CarriedView>> {
 /// # Errors
 /// The input is invalid, or the admin API, the database or the bucket failed.
 pub async fn remove(config: &Config, space: &str, delete: bool) -> Result<()> {
-    let id = ContentId::parse(space).context("the space's id")?;
+    let id = ContentId::parse(space).context("invalid space id")?;
     match client(config)
         .send(
             Method::DELETE,
-            &format!("/admin/carried/{id}?delete={delete}"),
+            &format!("/admin/spaces/{id}?delete={delete}"),
             Vec::new(),
         )
         .await
@@ -128,7 +128,7 @@ pub async fn remove(config: &Config, space: &str, delete: bool) -> Result<()> {
             }
             database.close().await;
             if !was_hosted {
-                bail!("the space is not held here");
+                bail!("the space is not hosted here");
             }
             Ok(())
         }
@@ -142,14 +142,14 @@ pub(crate) fn client(config: &Config) -> AdminClient {
 
 pub(crate) async fn open_database(config: &Config) -> Result<Database> {
     let opened = Database::open(config).await;
-    opened.context("no host answers, and its database can't be used")
+    opened.context("no running host was found, and the database cannot be opened")
 }
 
 /// Like [`open_database`], but a mistyped `--data` does not create a folder.
 pub(crate) async fn open_existing_database(config: &Config) -> Result<Database> {
     if !config.uses_postgres() && !config.data.try_exists()? {
         bail!(
-            "no host answers, and there is no data folder {}",
+            "no running host was found, and the data folder {} does not exist; check --data",
             config.data.display()
         );
     }
@@ -212,5 +212,5 @@ pub(crate) async fn take_lease(
             TakeLease::HeldByOther { runs_out_in } => tokio::time::sleep(runs_out_in).await,
         }
     }
-    bail!("no host answers, and another process holds the lease of the space's shard")
+    bail!("another process holds the lease of the shard; stop it and retry")
 }

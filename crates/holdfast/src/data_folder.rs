@@ -28,7 +28,7 @@ pub struct AccessError {
 #[derive(Debug, thiserror::Error)]
 pub enum DataFolderError {
     /// The folder or one of its files is not writable.
-    #[error("the data folder: {0}")]
+    #[error("data folder: {0}")]
     Access(#[from] AccessError),
     /// The settings select the other kind of store.
     #[error(

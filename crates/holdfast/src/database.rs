@@ -35,12 +35,12 @@ pub enum DatabaseError {
     #[error("{0}")]
     Postgres(#[from] store::postgres::OpenError),
     /// The Postgres database is not of this program's schema.
-    #[error("{0}; `holdfast migrate` brings an older one up to date")]
+    #[error("{0}; run `holdfast migrate` to upgrade it")]
     Schema(store::postgres::OpenError),
     /// There is nothing to migrate.
     #[error(
-        "no Postgres database is named by `store.url` or `store.url-file`: SQLite's schema is \
-         brought up to date when its folder is opened"
+        "nothing to migrate: neither `store.url` nor `store.url-file` is set, and SQLite is \
+         migrated automatically at start-up"
     )]
     NoPostgres,
 }

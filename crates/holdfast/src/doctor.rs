@@ -237,7 +237,7 @@ async fn database(config: Arc<Config>) -> Result<(Finding, Option<Database>)> {
     let database = Database::open_beside(&config).await?;
     database.store().carried(None, 1).await?;
     let text = format!(
-        "{} answers and its schema is supported",
+        "{} is reachable and its schema is supported",
         config.store_kind()
     );
     Ok((Finding::Ok(text), Some(database)))
@@ -318,7 +318,7 @@ impl Storage {
                 Finding::Ok(format!("new host; the first start creates {path}"))
             }
             (None, None) => Finding::Warn(format!(
-                "{path} is missing: unless this is a new host, put it back from your copy"
+                "{path} is missing: unless this is a new host, restore it from your backup"
             )),
         })
     }

@@ -58,16 +58,21 @@ pub struct Exported {
 /// be whole.
 pub async fn run(args: &ExportArgs, config: &Config, stdout: impl Write) -> Result<Vec<Exported>> {
     let spaces = args.spaces.iter().map(|space| ContentId::parse(space));
-    let mut spaces: Vec<ContentId> = spaces.collect::<Result<_, _>>().context("a space's id")?;
+    let mut spaces: Vec<ContentId> = spaces
+        .collect::<Result<_, _>>()
+        .context("invalid space id")?;
     spaces.sort_unstable();
     spaces.dedup();
     // Before there is a file: most mistakes are found here.
     for space in &spaces {
         let held = open(config).await?.held(space).await?;
         match held {
-            None => bail!("the space {space} is not held here"),
+            None => bail!("space {space} is not hosted here"),
             Some(held) if held.is_lost => {
-                bail!("the space {space} is yet to be read back from the bucket, by the host")
+                bail!(
+                    "space {space} has not been restored from the bucket yet; run the host and \
+                     retry when the restore has finished"
+                )
             }
             Some(_) => {}
         }
@@ -99,7 +104,7 @@ async fn write<W: Write>(
         // Anew for each: what one holds up at the database lasts as long as one space.
         let mut reader = open(config).await?;
         let held = reader.held(space).await?;
-        let held = held.with_context(|| format!("the space {space} is held no more"))?;
+        let held = held.with_context(|| format!("space {space} was removed during the export"))?;
         let mut writer = [0; 16];
         getrandom::fill(&mut writer)?;
         let versions = reader.all_versions(space).await?;

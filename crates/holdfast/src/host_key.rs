@@ -42,17 +42,17 @@ pub struct KeptData {
 pub enum HostKeyError {
     /// There is data and no key.
     #[error(
-        "the host key file {} is missing, and there is data kept under that key. Put the file back from your copy of \
-         it: with another key this would be another host to every device. Only to start as a new host, move the data \
-         folder and the bucket away", path.display()
+        "the host key file {} is missing, but the database or bucket has data that belongs to \
+         it. Restore the file from your backup: devices would treat a new key as a different \
+         host. To start a new host instead, use an empty database and bucket", path.display()
     )]
     MissingBesideData {
         /// Where the key should be.
         path: PathBuf,
     },
     /// There is no key, and none was to be made.
-    #[error("there is no host key file {}: for a new host, run `holdfast key --create` once and give \
-         every process that file; otherwise put it back from your copy", path.display())]
+    #[error("the host key file {} does not exist: for a new host, run `holdfast key --create` once \
+         and give every process that file; otherwise restore it from your backup", path.display())]
     Missing {
         /// Where the key should be.
         path: PathBuf,
@@ -78,25 +78,25 @@ pub enum HostKeyError {
         mode: u32,
     },
     /// What has the key's name is no regular file.
-    #[error("the host key {} is no regular file", path.display())]
+    #[error("the host key {} is not a regular file", path.display())]
     NoFile {
         /// Where the key should be.
         path: PathBuf,
     },
     /// The file doesn't hold a seed.
     #[error(
-        "the host key file {} does not hold what it should: expected one line of 43 base64url characters, a seed of \
-         32 bytes", path.display()
+        "the host key file {} is malformed: expected one line of 43 base64url characters (a \
+         32-byte seed)", path.display()
     )]
     Contents {
         /// Where the key is.
         path: PathBuf,
     },
     /// This process may not read or create the file.
-    #[error("the host key: {0}")]
+    #[error("host key: {0}")]
     Access(#[from] AccessError),
     /// The file can't be read or made.
-    #[error("the host key file {}: {source}", path.display())]
+    #[error("cannot access the host key file {}: {source}", path.display())]
     Io {
         /// Where the key is, or was to be.
         path: PathBuf,

@@ -52,11 +52,14 @@ pub async fn run(config: &Config, file: &Path) -> Result<Imported> {
     let in_file = || file.display().to_string();
     let opened = File::open(file).with_context(in_file)?;
     if !opened.metadata().with_context(in_file)?.is_file() {
-        bail!("{}: expected a file, which is read twice", in_file());
+        bail!(
+            "{}: expected a regular file, because the archive is read twice",
+            in_file()
+        );
     }
     let mut archive = Archive::check(BufReader::new(opened)).with_context(in_file)?;
     let running = client(config)
-        .call::<Vec<CarriedView>>(Method::GET, "/admin/carried", Vec::new())
+        .call::<Vec<CarriedView>>(Method::GET, "/admin/spaces", Vec::new())
         .await;
     match running {
         Ok(_) => {
@@ -71,7 +74,7 @@ pub async fn run(config: &Config, file: &Path) -> Result<Imported> {
                     read_key: None,
                 };
                 let body = serde_json::to_vec(&request)?;
-                let asked = client(config).send(Method::POST, "/admin/read-back", body);
+                let asked = client(config).send(Method::POST, "/admin/import", body);
                 asked.await?;
             }
             let is_running = true;

@@ -21,6 +21,7 @@ pub mod load;
 pub mod metrics_server;
 pub mod open_bucket;
 pub mod ownership;
+pub mod plural;
 pub mod pretty_json;
 mod private_file;
 pub mod replay;

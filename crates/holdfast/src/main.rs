@@ -13,6 +13,7 @@ use holdfast::admin::{self, CarriedView};
 use holdfast::config::{
     Config, ConfigArgs, Environment, Loaded, Resources, raise_descriptor_limit,
 };
+use holdfast::plural::count;
 use holdfast::{
     bucket_check, bucket_pause, carry, database, doctor, explain, export, host_key, import, load,
     replay, restore, verify,
@@ -290,32 +291,38 @@ fn settings(matches: &ArgMatches) -> Result<Loaded> {
 async fn restore_command(loaded: &Loaded, all: bool) -> Result<ExitCode> {
     let restored = restore::run(&loaded.config, all).await?;
     say(&format!(
-        "The bucket lists {} spaces; {} of them are to be read back now.\nStart the host (`holdfast serve`): it serves at once, and reads a space back when \
-         somebody comes for it, and all others meanwhile.\n",
-        restored.listed, restored.lost
+        "Found {} in the bucket; {} scheduled for restore.\n",
+        count(restored.listed, "space"),
+        restored.lost
     ))?;
     if restored.subscriptions > 0 {
         say(&format!(
-            "It has {} subscriptions; the database lacked {} of them, or knew them as they were before.\n",
-            restored.subscriptions, restored.lost_subscriptions
+            "Found {} in the bucket; {} restored.\n",
+            count(restored.subscriptions, "subscription"),
+            restored.lost_subscriptions
         ))?;
     }
     if restored.released > 0 {
+        let spaces = count(restored.released, "space");
         say(&format!(
-            "{} spaces were removed after the database's backup and are no longer hosted.\n",
-            restored.released
+            "Stopped hosting {spaces} removed after the database's backup.\n"
         ))?;
     }
     if restored.deleting > 0 {
+        let spaces = count(restored.deleting, "space");
         say(&format!(
-            "It also goes on deleting {} spaces whose deletion had begun.\n",
-            restored.deleting
+            "The interrupted deletion of {spaces} will resume.\n"
         ))?;
     }
+    say(
+        "Start the host (`holdfast serve`). It serves immediately and restores spaces in the \
+         background, requested ones first.\n",
+    )?;
     if restored.unreadable > 0 {
         bail!(
-            "{} records of spaces and subscriptions in the bucket can't be read",
-            restored.unreadable
+            "cannot read {} in the bucket: upgrade Holdfast, or recover the damaged objects from a \
+             copy of the bucket, then run `holdfast restore` again",
+            count(restored.unreadable, "space or subscription document")
         );
     }
     Ok(ExitCode::SUCCESS)
@@ -326,18 +333,21 @@ async fn export_command(args: &export::ExportArgs, loaded: &Loaded) -> Result<Ex
     for written in export::run(args, &loaded.config, std::io::stdout()).await? {
         let (versions, files) = (written.versions, written.files);
         let mut told = format!(
-            "{}  {} versions in {} segments, {} bytes",
-            written.space, versions.versions, versions.segments, versions.bytes
+            "{}  {} in {}, {} bytes",
+            written.space,
+            count(versions.versions, "version"),
+            count(versions.segments, "segment"),
+            versions.bytes
         );
         if files.files > 0 {
-            told += &format!("; {} files, {} bytes", files.files, files.bytes);
+            told += &format!("; {}, {} bytes", count(files.files, "file"), files.bytes);
         }
         if files.damaged > 0 {
-            told += &format!("; {} files are damaged in the bucket", files.damaged);
+            told += &format!("; {} damaged in the bucket", count(files.damaged, "file"));
             code = ExitCode::FAILURE;
         }
         if files.missing > 0 {
-            told += &format!("; {} files are not in the bucket", files.missing);
+            told += &format!("; {} missing from the bucket", count(files.missing, "file"));
         }
         told.push('\n');
         match args.is_to_stdout() {
@@ -354,21 +364,21 @@ async fn import_command(args: &import::ImportArgs, loaded: &Loaded) -> Result<Ex
     for (space, taken) in &imported.spaces {
         let refused = match taken.refused {
             0 => String::new(),
-            count => format!(", {count} left out: damaged, or none of the space's"),
+            refused => format!(", {refused} skipped (damaged or from another space)"),
         };
         let files = match (taken.files, taken.refused_files) {
             (0, 0) => String::new(),
-            (count, 0) => format!("; {count} files"),
-            (count, damaged) => format!("; {count} files, {damaged} left out: damaged"),
+            (files, 0) => format!("; {}", count(files, "file")),
+            (files, damaged) => format!("; {}, {damaged} skipped (damaged)", count(files, "file")),
         };
         say(&format!(
-            "{space}  {} versions{refused}{files}\n",
-            taken.versions
+            "{space}  {}{refused}{files}\n",
+            count(taken.versions, "version")
         ))?;
     }
     say(match imported.is_running {
-        true => "The host takes them in now; `holdfast carry list` shows how far it is.\n",
-        false => "Start the host (`holdfast serve`): it takes them in.\n",
+        true => "The host is importing the spaces; `holdfast carry list` shows its progress.\n",
+        false => "Start the host (`holdfast serve`) to finish the import.\n",
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -406,26 +416,29 @@ async fn bucket_command(command: BucketCommand, config: &Config) -> Result<ExitC
             if !bucket_pause::set(config, true).await? {
                 say(NOT_RUNNING)?;
             }
-            say("Nothing in the bucket is rewritten or deleted until `holdfast bucket resume`.\n")?;
+            say(
+                "Compaction, deletion and scrubbing are paused until `holdfast bucket \
+                 resume`.\n",
+            )?;
         }
         BucketCommand::Resume(_) => {
             if !bucket_pause::set(config, false).await? {
                 say(NOT_RUNNING)?;
             }
-            say("Segments are rewritten, deleted and proven again.\n")?;
+            say("Compaction, deletion and scrubbing are resumed.\n")?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-const NOT_RUNNING: &str = "No host is running with this data folder. From its next start:\n";
+const NOT_RUNNING: &str = "No host is running. The change takes effect at the next start.\n";
 
 async fn carry_command(command: CarryCommand, matches: &ArgMatches) -> Result<ExitCode> {
     let config = settings(matches)?.config;
     match command {
         CarryCommand::Add { file, read_key, .. } => {
             let carried = carry::add(&config, &file, read_key.as_deref()).await?;
-            say(&format!("Holding {}\n", line_of(&carried)))?;
+            say(&format!("Hosting {}\n", line_of(&carried)))?;
         }
         CarryCommand::List(_) => {
             let held = carry::list(&config).await?;
@@ -433,7 +446,7 @@ async fn carry_command(command: CarryCommand, matches: &ArgMatches) -> Result<Ex
                 // Not on standard output: there is nothing in the list.
                 let _ = writeln!(
                     std::io::stderr(),
-                    "No space is held. `holdfast carry add` has the host hold one."
+                    "No spaces are hosted. Add one with `holdfast carry add`."
                 );
             }
             for carried in held {
@@ -443,8 +456,8 @@ async fn carry_command(command: CarryCommand, matches: &ArgMatches) -> Result<Ex
         CarryCommand::Remove { space, delete, .. } => {
             carry::remove(&config, &space, delete).await?;
             say(match delete {
-                true => "No longer held. What is stored of it is being deleted.\n",
-                false => "No longer held. What is stored of it stays.\n",
+                true => "Space removed. Its data is being deleted.\n",
+                false => "Space removed. Its data is kept.\n",
             })?;
         }
     }
@@ -473,8 +486,11 @@ async fn load_command(args: load::LoadArgs) -> Result<ExitCode> {
 
 fn line_of(carried: &CarriedView) -> String {
     format!(
-        "{}  {}  {} versions  {} bytes",
-        carried.space, carried.visibility, carried.versions, carried.bytes
+        "{}  {}  {}  {} bytes",
+        carried.space,
+        carried.visibility,
+        count(carried.versions, "version"),
+        carried.bytes
     )
 }
 
@@ -482,5 +498,5 @@ fn line_of(carried: &CarriedView) -> String {
 fn say(text: &str) -> Result<()> {
     std::io::stdout()
         .write_all(text.as_bytes())
-        .context("nothing can be printed")
+        .context("cannot write to standard output")
 }

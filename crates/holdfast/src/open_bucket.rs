@@ -30,7 +30,7 @@ pub enum OpenBucketError {
     #[error(transparent)]
     Bucket(#[from] BucketError),
     /// The data folder's name as a writer of the bucket can't be kept.
-    #[error("the file {} can't be read or written: {source}", path.display())]
+    #[error("cannot read or write {}: {source}", path.display())]
     Writer {
         /// The name's file.
         path: PathBuf,
@@ -39,7 +39,7 @@ pub enum OpenBucketError {
         source: std::io::Error,
     },
     /// The system gave no random bytes.
-    #[error("the system gave no random bytes: {0}")]
+    #[error("the system random number generator failed: {0}")]
     Randomness(#[from] getrandom::Error),
 }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use minca_access::case::{Case, CaseError, Difference, differences};
 use minca_record::json::{self, Object, Value};
 
+use crate::plural::count;
 use crate::pretty_json::{compact, pretty};
 
 /// The largest case that is read, in bytes: some 100,000 events. What is read takes a
@@ -34,7 +35,7 @@ pub struct ReplayArgs {
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
     /// It can't be read.
-    #[error("the case can't be read: {0}")]
+    #[error("cannot read the case: {0}")]
     Io(#[from] std::io::Error),
     /// What is wrong with what was named.
     #[error("{file}: {why}")]
@@ -45,16 +46,16 @@ pub enum ReplayError {
         why: Box<ReplayError>,
     },
     /// It is too long.
-    #[error("expected a case of at most {MOST_BYTES} bytes, and there are more")]
+    #[error("the case exceeds {MOST_BYTES} bytes")]
     TooLong,
     /// It is no JSON.
-    #[error("expected a case as JSON: {0}")]
+    #[error("the case is not valid JSON: {0}")]
     NoJson(#[from] json::ReadError),
     /// It is no case.
     #[error(transparent)]
     NoCase(#[from] CaseError),
     /// There is nothing to compare with.
-    #[error("expect: expected an object to compare with, and there is nothing")]
+    #[error("--check needs an `expect` object in the case")]
     NoExpectation,
     /// Something else came than was expected.
     #[error("{}", words(.0))]
@@ -63,13 +64,8 @@ pub enum ReplayError {
 
 fn words(differences: &[Difference]) -> String {
     let mut words = format!(
-        "the replay differs from what the case expects in {} {}",
-        differences.len(),
-        if differences.len() == 1 {
-            "place"
-        } else {
-            "places"
-        }
+        "the result differs from the case's `expect` in {}",
+        count(differences.len() as u64, "place"),
     );
     for difference in differences {
         words.push_str(&format!("\n  {difference}"));

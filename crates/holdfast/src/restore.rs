@@ -64,7 +64,7 @@ async fn restore(config: &Config, database: &Database, all: bool) -> Result<Rest
     ensure_no_workers(database).await?;
     let bucket = open_bucket(config).await?;
     if bucket.is_empty().await? {
-        bail!("there is nothing in the bucket");
+        bail!("the bucket is empty, so there is nothing to restore; check the bucket settings");
     }
     ownership::claim(config, database, &bucket, Purpose::Restore).await?;
     match recover(config, database, &bucket).await? {

@@ -47,20 +47,18 @@ pub(crate) struct TryArgs {
 /// Tries it out and tells how it went.
 pub(crate) async fn run(args: TryArgs, loaded: &Loaded) -> Result<ExitCode> {
     match AdminClient::from_config(&loaded.config)
-        .call::<Vec<CarriedView>>(Method::GET, "/admin/carried", Vec::new())
+        .call::<Vec<CarriedView>>(Method::GET, "/admin/spaces", Vec::new())
         .await
     {
         Ok(_) => {
             tell(&format!(
-                "Through the host that runs on {}.\n",
+                "Using the host running on {}.\n",
                 loaded.config.listen
             ))?;
             with_host(&loaded.config, loaded.config.listen, args.records).await
         }
         Err(CallError::NoHost(_)) => {
-            tell(
-                "No host runs with this configuration, so one is started in a temporary folder.\n",
-            )?;
+            tell("No host is running with this configuration; starting a temporary one.\n")?;
             with_own_host(&loaded.config.data, args.records).await
         }
         Err(error) => Err(error).context("cannot use the running host"),
@@ -87,7 +85,7 @@ fn config_in(folder: &Path) -> Result<Config> {
     }
     let data = folder
         .to_str()
-        .ok_or_else(|| anyhow!("the temporary folder's name is no text"))?;
+        .ok_or_else(|| anyhow!("the temporary folder's path is not valid UTF-8"))?;
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).to_string();
     let flags = [
         "try",
@@ -105,7 +103,7 @@ fn config_in(folder: &Path) -> Result<Config> {
 async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Result<ExitCode> {
     let did = host_key::did_in(&config.host_key_file())?;
     let url = NodeUrl::parse(&format!("ws://{listening}/peer#{did}"))
-        .with_context(|| format!("a device on this machine can't dial {listening}"))?;
+        .with_context(|| format!("cannot build a peer URL from the listen address {listening}"))?;
     let client = || AdminClient::from_config(config);
     let given = RefCell::new(None);
     let mut out = std::io::stdout();
@@ -123,7 +121,7 @@ async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Resu
                     read_key: None,
                 })?;
                 let _: CarriedView = client()
-                    .call(Method::POST, "/admin/carried", request)
+                    .call(Method::POST, "/admin/spaces", request)
                     .await?;
                 None
             }
@@ -157,7 +155,7 @@ async fn with_host(config: &Config, listening: SocketAddr, records: u16) -> Resu
         None => {}
         Some((_, Some(trial))) => trial.end().await?,
         Some((space, None)) => {
-            let path = format!("/admin/carried/{space}");
+            let path = format!("/admin/spaces/{space}");
             client().send(Method::DELETE, &path, Vec::new()).await?;
         }
     }

@@ -14,18 +14,23 @@ use crate::kit::{Kit, WAIT, found};
 fn given(operation: &str, space: &Space, carried: &NewSpace, worker: &str) -> (String, Value) {
     let id = space.id().to_string();
     match operation {
-        "carry" | "read_back" => {
+        "add_space" | "import_space" => {
             let text = String::from_utf8(space.as_handed_around().canonical());
             (String::new(), json!({ "space": text.unwrap() }))
         }
-        "stop_carrying" | "suspend" | "resume" => (id, Value::Null),
-        "cluster" | "drain" | "undrain" => (worker.to_owned(), Value::Null),
-        "space" => (carried.space.to_string(), Value::Null),
-        "subscription" | "unset_quota" => (SUBSCRIPTION.to_owned(), Value::Null),
+        "remove_space" | "suspend" | "lift_suspension" => (id, Value::Null),
+        "get_cluster" | "drain_worker" | "undrain_worker" => (worker.to_owned(), Value::Null),
+        "get_space" => (carried.space.to_string(), Value::Null),
+        "get_subscription" | "reset_quota" => (SUBSCRIPTION.to_owned(), Value::Null),
         "set_quota" => (SUBSCRIPTION.to_owned(), json!({ "bytes": 5 })),
-        "set_paid_until" => (SUBSCRIPTION.to_owned(), json!({ "at": 4_000_000_000_u64 })),
-        "carried" | "flush" | "pause" | "resume_bucket" | "subscriptions" | "suspended"
-        | "sweep" | "audit" | "openapi" => (String::new(), Value::Null),
+        "set_paid_until" => (
+            SUBSCRIPTION.to_owned(),
+            json!({ "paid_until": 4_000_000_000_u64 }),
+        ),
+        "list_spaces" | "flush" | "pause_bucket" | "resume_bucket" | "list_subscriptions"
+        | "list_suspensions" | "sweep" | "list_audit_entries" | "get_openapi" => {
+            (String::new(), Value::Null)
+        }
         _ => panic!("say here what {operation} is called with"),
     }
 }
@@ -82,7 +87,7 @@ async fn every_call_answers_as_the_document_says_and_is_noted_if_it_changes_some
     let noted = async || get("/admin/audit").await.as_array().unwrap().len();
 
     // So that every list has something.
-    let somebody = "/admin/suspended/192.0.2.1";
+    let somebody = "/admin/suspensions/192.0.2.1";
     call(&kit, "put", somebody, &token, &Value::Null).await;
     let cluster = get("/admin/cluster").await;
     let worker = cluster["workers"][0]["id"].as_str().unwrap();
@@ -110,7 +115,11 @@ async fn every_call_answers_as_the_document_says_and_is_noted_if_it_changes_some
             let answer = call(&kit, method, &target, &token, &body).await;
             let told = String::from_utf8_lossy(&answer.body);
             // The only worker cannot be drained.
-            let expected = if id == "drain" { 409..410 } else { 200..300 };
+            let expected = if id == "drain_worker" {
+                409..410
+            } else {
+                200..300
+            };
             assert!(expected.contains(&answer.status), "{id}: {told}");
             assert_ne!(told, "[]", "{id} shows nothing to check");
             check(&document, operation, &answer);

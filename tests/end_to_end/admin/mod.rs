@@ -54,7 +54,7 @@ async fn an_operator_sets_what_a_subscription_may_take_and_until_when_it_is_paid
     let Known { kit, waiting, .. } = known().await;
     let operator = Operator::of(&kit);
     let said = operator.asks(&["subscriptions"]).await.unwrap();
-    let paid = "  active, paid until 2096-10-02  up to 0 B\n";
+    let paid = "  active, paid until 2096-10-02  quota 0 B\n";
     assert_eq!(said, format!("{SUBSCRIPTION}{paid}"));
 
     let changed = ["quota", SUBSCRIPTION, "20GB"];
@@ -63,15 +63,15 @@ async fn an_operator_sets_what_a_subscription_may_take_and_until_when_it_is_paid
     // There is room for it at once.
     let waited = waiting.space.to_string();
     let why = operator.reads(&["space", &waited]).await.remove(0);
-    assert_eq!(why["is_held"], true);
+    assert_eq!(why["is_hosted"], true);
     let changed = ["paid-until", SUBSCRIPTION, "2100-01-31"];
     operator.asks(&changed).await.unwrap();
     let shown = operator.asks(&["subscription", SUBSCRIPTION]).await;
     let shown = shown.unwrap();
     for expected in [
         "active, paid until 2100-01-31",
-        "up to 18.63 GiB, set for it alone",
-        "Made on 2026-01-01.",
+        "quota 18.63 GiB (custom)",
+        "Created:      2026-01-01",
     ] {
         assert!(shown.contains(expected), "{shown}");
     }
@@ -99,28 +99,25 @@ async fn an_operator_sets_what_a_subscription_may_take_and_until_when_it_is_paid
     let changed = ["quota", SUBSCRIPTION, "default"];
     let changed = operator.reads(&changed).await.remove(0);
     assert_eq!(changed["quota"], json!(10_u64 << 30));
-    assert_eq!(changed["has_own_quota"], false);
+    assert_eq!(changed["has_custom_quota"], false);
 
     let other = kit.host().did().to_string();
     let refused = operator.asks(&["quota", &other, "1GB"]).await;
     let refused = refused.unwrap_err();
-    assert!(
-        refused.contains("there is no such subscription"),
-        "{refused}"
-    );
+    assert!(refused.contains("subscription not found"), "{refused}");
     let calls = operator.reads(&["audit", "--last", "2"]).await;
     assert_eq!(calls.len(), 2);
     for (call, (about, detail, error)) in calls.iter().zip([
         (
             other.as_str(),
             "1000000000",
-            json!("there is no such subscription"),
+            json!("subscription not found"),
         ),
         (SUBSCRIPTION, "default", Value::Null),
     ]) {
-        assert_eq!(call["call"], "quota");
+        assert_eq!(call["operation"], "quota");
         assert_eq!(
-            (&call["about"], &call["detail"]),
+            (&call["target"], &call["detail"]),
             (&json!(about), &json!(detail))
         );
         assert!(
@@ -152,7 +149,7 @@ async fn an_operator_sees_what_a_subscription_has_carried_and_shuts_its_account_
         format!("Carry space:  {}\n", carry_space.space),
         format!("{}  0 B  frozen", carried.space),
         format!(
-            "{}  0 B  waits: the subscription takes all it may",
+            "{}  0 B  waiting: the storage quota is used up",
             waiting.space
         ),
     ] {
@@ -164,7 +161,7 @@ async fn an_operator_sees_what_a_subscription_has_carried_and_shuts_its_account_
     };
     let asking = |is_carry_space, waits| {
         let asking = json!({
-            "subscription": SUBSCRIPTION, "is_carry_space": is_carry_space, "waits": waits,
+            "subscription": SUBSCRIPTION, "is_carry_space": is_carry_space, "is_waiting_for_quota": waits,
         });
         json!([asking])
     };
@@ -174,18 +171,21 @@ async fn an_operator_sees_what_a_subscription_has_carried_and_shuts_its_account_
         (&waiting, false, asking(false, true)),
     ] {
         let why = space(of).await;
-        assert_eq!((&why["is_held"], &why["asked"]), (&json!(is_held), &asked));
+        assert_eq!(
+            (&why["is_hosted"], &why["references"]),
+            (&json!(is_held), &asked)
+        );
     }
 
     // By its subscription, whose DID isn't the account's.
     let account = json!({ "kind": "account", "id": ACCOUNT });
     let suspended = operator.reads(&["suspend", SUBSCRIPTION]).await;
     assert_eq!(suspended, slice::from_ref(&account));
-    assert_eq!(space(&carried).await["is_held"], false);
+    assert_eq!(space(&carried).await["is_hosted"], false);
     let shown = operator.asks(&["subscription", SUBSCRIPTION]).await;
     assert!(shown.unwrap().contains("The account is suspended"));
     assert_eq!(operator.reads(&["resume", ACCOUNT]).await, [account]);
-    assert_eq!(space(&carried).await["is_held"], true);
+    assert_eq!(space(&carried).await["is_hosted"], true);
     kit.finish().await;
 }
 

@@ -85,7 +85,7 @@ impl Deployment {
     /// The number of versions in the database.
     async fn versions(&self) -> Option<u64> {
         let client = AdminClient::new(self.folder.path());
-        let spaces = client.call::<Vec<CarriedView>>(Method::GET, "/admin/carried", Vec::new());
+        let spaces = client.call::<Vec<CarriedView>>(Method::GET, "/admin/spaces", Vec::new());
         Some(spaces.await.ok()?.iter().map(|it| it.versions).sum())
     }
 

@@ -48,7 +48,10 @@ async fn roll_back(kit: &mut Kit) {
 async fn assert_consistent(kit: &mut Kit, expected: (u64, u64, u64)) {
     kit.stop().await;
     let report = verify(&kit.config(), &[]).await;
-    assert!(report.is_good() && report.to_read_back == 0, "{report:?}");
+    assert!(
+        report.is_good() && report.pending_restores == 0,
+        "{report:?}"
+    );
     assert_eq!((report.spaces, report.versions, report.files), expected);
 }
 
@@ -97,7 +100,7 @@ async fn repair_restore_and_the_scrubber_do_not_depend_on_the_checkpoint() {
         execute(kit, "UPDATE watermark SET checkpoint = 1000".into()).await;
         let report = verify(&config, &[]).await;
         assert!(!report.rolled_back && !report.is_good(), "{report:?}");
-        assert_eq!((report.left_over, report.left_over_files), (0, 0));
+        assert_eq!((report.orphaned_segments, report.orphaned_files), (0, 0));
         match method {
             "repair" => assert!(verify(&config, &["--repair"]).await.is_good()),
             "restore" => assert_eq!(restore::run(&config, false).await.unwrap().lost, 1),

@@ -15,13 +15,13 @@ use super::{Admin, PAGE};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AuditView {
     /// An increasing sequence number.
-    pub number: u64,
+    pub id: u64,
     /// When the request started, in seconds since 1970.
-    pub at: u64,
+    pub started_at: u64,
     /// The operation, named after its CLI command.
-    pub call: String,
+    pub operation: String,
     /// The subscription, space, account or address concerned, if any.
-    pub about: Option<String>,
+    pub target: Option<String>,
     /// The operation's argument, if any.
     pub detail: Option<String>,
     /// When it finished, in seconds since 1970. Null if it is still running or the process died.
@@ -37,10 +37,10 @@ impl From<AuditEntry> for AuditView {
             None => (None, None),
         };
         AuditView {
-            number: entry.number,
-            at: entry.call.at,
-            call: entry.call.call,
-            about: entry.call.about,
+            id: entry.number,
+            started_at: entry.call.at,
+            operation: entry.call.call,
+            target: entry.call.about,
             detail: entry.call.detail,
             ended_at,
             error,
@@ -51,14 +51,19 @@ impl From<AuditEntry> for AuditView {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct AuditPage {
-    /// Returns only entries with a lower number.
+    /// The last entry id of the previous page.
     #[serde(default)]
     before: Option<u64>,
 }
 
 /// Lists up to 500 audit entries, newest first.
-#[utoipa::path(get, path = "/admin/audit", responses((status = OK, body = Vec<AuditView>), AdminError))]
-pub(super) async fn audit(
+#[utoipa::path(
+    get,
+    path = "/admin/audit",
+    params(AuditPage),
+    responses((status = OK, body = Vec<AuditView>), AdminError)
+)]
+pub(super) async fn list_audit_entries(
     State(admin): State<Arc<Admin>>,
     Query(page): Query<AuditPage>,
 ) -> Result<Json<Vec<AuditView>>, AdminError> {

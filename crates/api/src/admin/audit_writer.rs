@@ -77,7 +77,7 @@ async fn audited<T: Send + 'static>(
         done
     });
     task.await.unwrap_or_else(|_| {
-        let message = "internal error; see the host's standard error";
+        let message = "internal error; see the server log";
         Err(AdminError::new(StatusCode::INTERNAL_SERVER_ERROR, message))
     })
 }

@@ -29,7 +29,9 @@ pub(super) async fn flush(State(admin): State<Arc<Admin>>) -> Result<StatusCode,
 
 /// Pauses compaction, deletion and scrubbing. Backups continue.
 #[utoipa::path(post, path = "/admin/bucket/pause", responses((status = NO_CONTENT), AdminError))]
-pub(super) async fn pause(State(admin): State<Arc<Admin>>) -> Result<StatusCode, AdminError> {
+pub(super) async fn pause_bucket(
+    State(admin): State<Arc<Admin>>,
+) -> Result<StatusCode, AdminError> {
     let control = admin.control.clone();
     let paused = admin.audited(AuditEvent::new("bucket pause"), async move {
         control.pause().await?;

@@ -19,9 +19,9 @@ use crate::space_file;
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CarryRequest {
-    /// The space as JSON text: its constitution with its `id`.
+    /// The contents of the space file: the constitution with its `id`, as JSON text.
     pub space: String,
-    /// A later read key than the constitution's.
+    /// The current read key, as a DID, if it differs from the constitution's after a key rotation.
     #[serde(default)]
     pub read_key: Option<String>,
 }
@@ -65,7 +65,7 @@ impl From<&CarriedSpace> for CarriedView {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct CarriedPage {
-    /// Only spaces after this one.
+    /// The last space id of the previous page.
     #[serde(default)]
     after: Option<String>,
 }
@@ -81,10 +81,11 @@ pub(super) struct Removal {
 /// Lists up to 500 hosted spaces, ordered by the bytes of their ids.
 #[utoipa::path(
     get,
-    path = "/admin/carried",
+    path = "/admin/spaces",
+    params(CarriedPage),
     responses((status = OK, body = Vec<CarriedView>), AdminError)
 )]
-pub(super) async fn carried(
+pub(super) async fn list_spaces(
     State(admin): State<Arc<Admin>>,
     Query(page): Query<CarriedPage>,
 ) -> Result<Json<Vec<CarriedView>>, AdminError> {
@@ -96,10 +97,10 @@ pub(super) async fn carried(
 /// Hosts a space, or changes its read key.
 #[utoipa::path(
     post,
-    path = "/admin/carried",
+    path = "/admin/spaces",
     responses((status = OK, body = CarriedView), AdminError)
 )]
-pub(super) async fn carry(
+pub(super) async fn add_space(
     State(admin): State<Arc<Admin>>,
     Json(request): Json<CarryRequest>,
 ) -> Result<Json<CarriedView>, AdminError> {
@@ -121,10 +122,11 @@ pub(super) async fn carry(
 /// Stops hosting a space, unless a subscription references it.
 #[utoipa::path(
     delete,
-    path = "/admin/carried/{space}",
+    path = "/admin/spaces/{space}",
+    params(Removal),
     responses((status = NO_CONTENT), AdminError)
 )]
-pub(super) async fn stop_carrying(
+pub(super) async fn remove_space(
     State(admin): State<Arc<Admin>>,
     Path(space): Path<String>,
     Query(removal): Query<Removal>,
@@ -142,7 +144,7 @@ pub(super) async fn stop_carrying(
         };
         match was_hosted {
             true => Ok(StatusCode::NO_CONTENT),
-            false => Err(AdminError::not_found("the space is not held here")),
+            false => Err(AdminError::not_found("the space is not hosted here")),
         }
     });
     removed.await
@@ -151,10 +153,10 @@ pub(super) async fn stop_carrying(
 /// Hosts a space and restores its segments from the bucket.
 #[utoipa::path(
     post,
-    path = "/admin/read-back",
+    path = "/admin/import",
     responses((status = NO_CONTENT), AdminError)
 )]
-pub(super) async fn read_back(
+pub(super) async fn import_space(
     State(admin): State<Arc<Admin>>,
     Json(request): Json<CarryRequest>,
 ) -> Result<StatusCode, AdminError> {

@@ -45,7 +45,7 @@ pub struct WorkerView {
     pub name: String,
     /// Its advertised link address.
     pub address: Option<String>,
-    /// The version of its program.
+    /// Its Holdfast version.
     pub version: String,
     /// Whether it hands over its shards and acquires none.
     pub draining: bool,
@@ -111,7 +111,7 @@ impl WorkerView {
 
 /// Lists the workers with their shards and load.
 #[utoipa::path(get, path = "/admin/cluster", responses((status = OK, body = ClusterView), AdminError))]
-pub(super) async fn cluster(
+pub(super) async fn get_cluster(
     State(admin): State<Arc<Admin>>,
 ) -> Result<Json<ClusterView>, AdminError> {
     let snapshot = admin.store.cluster_snapshot().await?;
@@ -124,7 +124,7 @@ pub(super) async fn cluster(
     path = "/admin/cluster/draining/{worker}",
     responses((status = OK, body = WorkerView), AdminError)
 )]
-pub(super) async fn drain(
+pub(super) async fn drain_worker(
     State(admin): State<Arc<Admin>>,
     Path(worker): Path<String>,
 ) -> Result<Json<WorkerView>, AdminError> {
@@ -137,7 +137,7 @@ pub(super) async fn drain(
     path = "/admin/cluster/draining/{worker}",
     responses((status = OK, body = WorkerView), AdminError)
 )]
-pub(super) async fn undrain(
+pub(super) async fn undrain_worker(
     State(admin): State<Arc<Admin>>,
     Path(worker): Path<String>,
 ) -> Result<Json<WorkerView>, AdminError> {

@@ -68,8 +68,11 @@ pub struct Admin {
 
 impl Admin {
     fn service(&self) -> Result<&Arc<SubscriptionService>, AdminError> {
-        let disabled =
-            || AdminError::not_found("this host has no subscriptions: `hosting.enabled` is off");
+        let disabled = || {
+            AdminError::not_found(
+                "subscriptions are disabled on this host; set `hosting.enabled` to enable them",
+            )
+        };
         self.service.as_ref().ok_or_else(disabled)
     }
 }
@@ -84,29 +87,33 @@ pub fn routes(admin: Admin, token: AdminToken) -> Router {
         .with_state(Arc::new(admin))
 }
 
+/// The OpenAPI document that `/admin/openapi.json` serves.
+pub fn openapi_document() -> OpenApi {
+    documented().1
+}
+
 /// The router and its OpenAPI document.
 fn documented() -> (Router<Arc<Admin>>, OpenApi) {
     OpenApiRouter::with_openapi(openapi::head())
-        .routes(routes!(carried::carried, carried::carry))
-        .routes(routes!(carried::stop_carrying))
-        .routes(routes!(carried::read_back))
+        .routes(routes!(carried::list_spaces, carried::add_space))
+        .routes(routes!(spaces::get_space, carried::remove_space))
+        .routes(routes!(carried::import_space))
         .routes(routes!(bucket::flush))
-        .routes(routes!(bucket::pause, bucket::resume_bucket))
-        .routes(routes!(subscriptions::subscriptions))
-        .routes(routes!(subscriptions::subscription))
+        .routes(routes!(bucket::pause_bucket, bucket::resume_bucket))
+        .routes(routes!(subscriptions::list_subscriptions))
+        .routes(routes!(subscriptions::get_subscription))
         .routes(routes!(
             subscriptions::set_quota,
-            subscriptions::unset_quota
+            subscriptions::reset_quota
         ))
         .routes(routes!(subscriptions::set_paid_until))
-        .routes(routes!(spaces::space))
-        .routes(routes!(suspended::suspended))
-        .routes(routes!(suspended::suspend, suspended::resume))
+        .routes(routes!(suspended::list_suspensions))
+        .routes(routes!(suspended::suspend, suspended::lift_suspension))
         .routes(routes!(sweep::sweep))
-        .routes(routes!(cluster::cluster))
-        .routes(routes!(cluster::drain, cluster::undrain))
-        .routes(routes!(audit::audit))
-        .routes(routes!(openapi::openapi))
+        .routes(routes!(cluster::get_cluster))
+        .routes(routes!(cluster::drain_worker, cluster::undrain_worker))
+        .routes(routes!(audit::list_audit_entries))
+        .routes(routes!(openapi::get_openapi))
         .split_for_parts()
 }
 

@@ -17,7 +17,9 @@ pub(super) fn head() -> OpenApi {
     let info = InfoBuilder::new()
         .title("Holdfast admin API")
         .description(Some(
-            "Served on `admin-listen`. Every request needs the admin token as a bearer token.",
+            "Every process serves this API over plain HTTP on `admin-listen`; keep it on a \
+             private network. Every request needs the admin token as a bearer token. `holdfast \
+             admin-token` prints it. Requests that change state are recorded in the audit log.",
         ))
         .version(env!("CARGO_PKG_VERSION"));
     let bearer = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
@@ -29,12 +31,12 @@ pub(super) fn head() -> OpenApi {
         .build()
 }
 
-/// This document.
+/// Returns the OpenAPI document of this API.
 #[utoipa::path(
     get,
     path = "/admin/openapi.json",
     responses((status = OK, body = Value), AdminError)
 )]
-pub(super) async fn openapi(Extension(document): Extension<Arc<OpenApi>>) -> Json<OpenApi> {
+pub(super) async fn get_openapi(Extension(document): Extension<Arc<OpenApi>>) -> Json<OpenApi> {
     Json(OpenApi::clone(&document))
 }

@@ -20,17 +20,17 @@ pub struct SpaceView {
     /// The space's id.
     pub space: String,
     /// Whether the space is hosted.
-    pub is_held: bool,
+    pub is_hosted: bool,
     /// Whether the operator added it with `carry add`.
-    pub by_operator: bool,
+    pub added_by_operator: bool,
     /// The subscriptions that reference it.
-    pub asked: Vec<ReferenceView>,
+    pub references: Vec<ReferenceView>,
     /// Whether the operator suspended it.
     pub is_suspended: bool,
     /// Whether it accepts only `sys.*` records.
     pub is_frozen: bool,
     /// Whether file transfers are paused because every referencing subscription is at its quota.
-    pub do_files_wait: bool,
+    pub files_paused: bool,
     /// When its data may be deleted if it stays unreferenced, in seconds since 1970. Null if no
     /// deletion is scheduled.
     pub delete_at: Option<u64>,
@@ -44,26 +44,26 @@ pub struct ReferenceView {
     /// True for the subscription's carry space, false for a space named by a pass.
     pub is_carry_space: bool,
     /// Whether the space is waiting for quota.
-    pub waits: bool,
+    pub is_waiting_for_quota: bool,
 }
 
 impl SpaceView {
     fn of(space: &ContentId, state: WhyHeld) -> SpaceView {
-        let asked = state.asked.iter().filter_map(|(reason, waits)| {
+        let references = state.asked.iter().filter_map(|(reason, waits)| {
             Some(ReferenceView {
                 subscription: subscription_of(reason, space)?.to_string(),
                 is_carry_space: matches!(reason, Reason::CarrySpace(_)),
-                waits: *waits,
+                is_waiting_for_quota: *waits,
             })
         });
         SpaceView {
             space: space.to_string(),
-            is_held: state.is_held,
-            by_operator: state.by_operator,
-            asked: asked.collect(),
+            is_hosted: state.is_held,
+            added_by_operator: state.by_operator,
+            references: references.collect(),
             is_suspended: state.is_suspended,
             is_frozen: state.is_frozen,
-            do_files_wait: state.do_files_wait,
+            files_paused: state.do_files_wait,
             delete_at: state.delete_at,
         }
     }
@@ -75,12 +75,13 @@ impl SpaceView {
     path = "/admin/spaces/{space}",
     responses((status = OK, body = SpaceView), AdminError)
 )]
-pub(super) async fn space(
+pub(super) async fn get_space(
     State(admin): State<Arc<Admin>>,
     Path(space): Path<String>,
 ) -> Result<Json<SpaceView>, AdminError> {
     let id = parse_space(&space)?;
     let state = admin.hosting.why_held(&id).await?;
-    let state = state.ok_or_else(|| AdminError::not_found("unknown space"))?;
+    let state =
+        state.ok_or_else(|| AdminError::not_found("this host has no record of the space"))?;
     Ok(Json(SpaceView::of(&id, state)))
 }

@@ -17,11 +17,11 @@ pub struct SubscriptionView {
     /// The end of the paid period, in seconds since 1970; 0 before any payment.
     pub paid_until: u64,
     /// The creation time, in seconds since 1970.
-    pub since: u64,
+    pub created_at: u64,
     /// The storage quota in bytes; null if unlimited.
     pub quota: Option<u64>,
     /// Whether the quota overrides the host's default.
-    pub has_own_quota: bool,
+    pub has_custom_quota: bool,
     /// The account that attached a carry space, if any.
     pub account: Option<String>,
     /// That account's carry space.
@@ -35,9 +35,9 @@ impl SubscriptionView {
             id: subscription.id.to_string(),
             state: subscription.state(policy, now).word().to_owned(),
             paid_until: subscription.paid_until,
-            since: subscription.since,
+            created_at: subscription.since,
             quota: subscription.quota(policy),
-            has_own_quota: subscription.quota.is_some(),
+            has_custom_quota: subscription.quota.is_some(),
             account: carry.map(|carry| carry.account.to_string()),
             carry_space: carry.map(|carry| carry.space.to_string()),
         }
@@ -50,7 +50,7 @@ pub struct SubscriptionDetails {
     /// The subscription.
     pub subscription: SubscriptionView,
     /// The usage; null if neither a carry space nor a space's own pass is attached.
-    pub room: Option<UsageView>,
+    pub usage: Option<UsageView>,
 }
 
 /// A subscription's storage usage and quota.
@@ -63,7 +63,7 @@ pub struct UsageView {
     /// The quota in bytes; null if unlimited. If several subscriptions share the carry space, the
     /// largest quota applies.
     pub quota: Option<u64>,
-    /// Whether a newly passed space would have to wait for quota.
+    /// Whether a further space would have to wait for quota.
     pub is_full: bool,
     /// Bytes of the carry space itself, if there is one.
     pub carry_space_bytes: u64,
@@ -78,8 +78,9 @@ pub struct SpaceUsageView {
     pub space: String,
     /// Bytes stored.
     pub bytes: u64,
-    /// The quota's effect on the space.
-    pub standing: QuotaState,
+    /// The quota's effect. A `frozen` space accepts only `sys.*` records. A space that would exceed
+    /// the quota or the limit on spaces is not hosted yet.
+    pub state: QuotaState,
 }
 
 /// The effect of a subscription's quota on one space.
@@ -87,30 +88,30 @@ pub struct SpaceUsageView {
 #[serde(rename_all = "snake_case")]
 pub enum QuotaState {
     /// The space is hosted normally.
-    Carried,
+    Hosted,
     /// Only `sys.*` records are accepted, because usage is far above the quota.
     Frozen,
     /// Not hosted yet, because the byte quota is used up.
-    WaitsForBytes,
+    QuotaReached,
     /// Not hosted yet, because the limit on the number of spaces is reached.
-    WaitsForPlace,
+    SpaceLimitReached,
 }
 
 impl UsageView {
     pub(super) fn of(room: &Room, taken: &RoomTaken, is_suspended: bool) -> UsageView {
-        let standing = |space| {
+        let state = |space| {
             let waits = room.waiting.iter().find(|(waiting, _)| *waiting == space);
             match waits {
-                Some((_, InTheWay::Bytes)) => QuotaState::WaitsForBytes,
-                Some((_, InTheWay::Spaces)) => QuotaState::WaitsForPlace,
+                Some((_, InTheWay::Bytes)) => QuotaState::QuotaReached,
+                Some((_, InTheWay::Spaces)) => QuotaState::SpaceLimitReached,
                 None if room.frozen.contains(&space) => QuotaState::Frozen,
-                None => QuotaState::Carried,
+                None => QuotaState::Hosted,
             }
         };
         let spaces = taken.passed.iter().map(|passed| SpaceUsageView {
             space: passed.space.to_string(),
             bytes: passed.bytes,
-            standing: standing(passed.space),
+            state: state(passed.space),
         });
         UsageView {
             is_suspended,

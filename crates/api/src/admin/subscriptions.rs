@@ -19,7 +19,7 @@ use super::{Admin, PAGE};
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct SubscriptionPage {
-    /// Returns only subscriptions with a greater id.
+    /// The last subscription id of the previous page.
     #[serde(default)]
     after: Option<String>,
 }
@@ -28,7 +28,7 @@ pub(super) struct SubscriptionPage {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QuotaRequest {
-    /// In bytes.
+    /// The quota in bytes.
     pub bytes: u64,
 }
 
@@ -36,17 +36,18 @@ pub struct QuotaRequest {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PaidUntilRequest {
-    /// In seconds since 1970.
-    pub at: u64,
+    /// The end of the paid period, in seconds since 1970.
+    pub paid_until: u64,
 }
 
 /// Lists up to 500 subscriptions, ordered by id.
 #[utoipa::path(
     get,
     path = "/admin/subscriptions",
+    params(SubscriptionPage),
     responses((status = OK, body = Vec<SubscriptionView>), AdminError)
 )]
-pub(super) async fn subscriptions(
+pub(super) async fn list_subscriptions(
     State(admin): State<Arc<Admin>>,
     Query(page): Query<SubscriptionPage>,
 ) -> Result<Json<Vec<SubscriptionView>>, AdminError> {
@@ -68,15 +69,18 @@ pub(super) async fn subscriptions(
     path = "/admin/subscriptions/{id}",
     responses((status = OK, body = SubscriptionDetails), AdminError)
 )]
-pub(super) async fn subscription(
+pub(super) async fn get_subscription(
     State(admin): State<Arc<Admin>>,
     Path(id): Path<String>,
 ) -> Result<Json<SubscriptionDetails>, AdminError> {
     let policy = admin.service()?.policy();
     let found = admin.find(&parse_id(&id)?).await?;
-    let room = admin.usage(&found, policy).await?;
+    let usage = admin.usage(&found, policy).await?;
     let subscription = SubscriptionView::of(&found, policy, (admin.clock)());
-    Ok(Json(SubscriptionDetails { subscription, room }))
+    Ok(Json(SubscriptionDetails {
+        subscription,
+        usage,
+    }))
 }
 
 /// Sets a subscription's storage quota.
@@ -100,14 +104,14 @@ pub(super) async fn set_quota(
     path = "/admin/subscriptions/{id}/quota",
     responses((status = OK, body = SubscriptionView), AdminError)
 )]
-pub(super) async fn unset_quota(
+pub(super) async fn reset_quota(
     State(admin): State<Arc<Admin>>,
     Path(id): Path<String>,
 ) -> Result<Json<SubscriptionView>, AdminError> {
     admin.change_quota(&id, None).await
 }
 
-/// Extends or shortens the paid period, creating the subscription if necessary (08 §8.2).
+/// Extends or shortens the paid period, creating the subscription if necessary.
 #[utoipa::path(
     put,
     path = "/admin/subscriptions/{id}/paid-until",
@@ -118,7 +122,7 @@ pub(super) async fn set_paid_until(
     Path(id): Path<String>,
     Json(request): Json<PaidUntilRequest>,
 ) -> Result<Json<SubscriptionView>, AdminError> {
-    let at = safe_integer(request.at)?;
+    let at = safe_integer(request.paid_until)?;
     let event = AuditEvent::new("paid-until").detail(at);
     let change = move |it: &mut Subscription| it.paid_until = at;
     admin.change(&id, event, IfMissing::Create, change).await
@@ -134,7 +138,7 @@ enum IfMissing {
 impl Admin {
     async fn find(&self, id: &SubscriptionId) -> Result<Subscription, AdminError> {
         let found = self.hosting.subscription(id).await?;
-        found.ok_or_else(|| AdminError::not_found("there is no such subscription"))
+        found.ok_or_else(|| AdminError::not_found("subscription not found"))
     }
 
     async fn usage(

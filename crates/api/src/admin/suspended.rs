@@ -20,9 +20,11 @@ use super::{Admin, PAGE};
 /// A suspension.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SuspendedView {
-    /// The kind of target.
+    /// The kind of target. A suspended account cannot attach, and its carry spaces and passes have no
+    /// effect. A suspended space is not served, but its data is kept. Connections from a suspended
+    /// address are closed and refused.
     pub kind: SuspendedKind,
-    /// The account's DID, the space's id, or the address; an IPv6 one stands for its /64.
+    /// The account's DID, the space's id or the IP address. An IPv6 address covers its /64.
     pub id: String,
 }
 
@@ -52,7 +54,7 @@ impl From<Suspended> for SuspendedView {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct SuspendedPage {
-    /// Only suspensions after the one with this id.
+    /// The last id of the previous page.
     #[serde(default)]
     after: Option<String>,
 }
@@ -60,10 +62,11 @@ pub(super) struct SuspendedPage {
 /// Lists up to 500 suspensions: accounts, then spaces, then addresses.
 #[utoipa::path(
     get,
-    path = "/admin/suspended",
+    path = "/admin/suspensions",
+    params(SuspendedPage),
     responses((status = OK, body = Vec<SuspendedView>), AdminError)
 )]
-pub(super) async fn suspended(
+pub(super) async fn list_suspensions(
     State(admin): State<Arc<Admin>>,
     Query(page): Query<SuspendedPage>,
 ) -> Result<Json<Vec<SuspendedView>>, AdminError> {
@@ -72,10 +75,10 @@ pub(super) async fn suspended(
     Ok(Json(found.into_iter().map(SuspendedView::from).collect()))
 }
 
-/// Suspends an account, a space or an address: by its id, or the account by its subscription's.
+/// Suspends an account (by its DID or its subscription's), a space or an IP address.
 #[utoipa::path(
     put,
-    path = "/admin/suspended/{target}",
+    path = "/admin/suspensions/{target}",
     responses((status = OK, body = SuspendedView), AdminError)
 )]
 pub(super) async fn suspend(
@@ -88,10 +91,10 @@ pub(super) async fn suspend(
 /// Lifts the suspension of an account, a space or an address.
 #[utoipa::path(
     delete,
-    path = "/admin/suspended/{target}",
+    path = "/admin/suspensions/{target}",
     responses((status = OK, body = SuspendedView), AdminError)
 )]
-pub(super) async fn resume(
+pub(super) async fn lift_suspension(
     State(admin): State<Arc<Admin>>,
     Path(target): Path<String>,
 ) -> Result<Json<SuspendedView>, AdminError> {
@@ -136,8 +139,8 @@ impl Admin {
             return Ok(did);
         };
         let carry = subscription.carry.ok_or_else(|| {
-            let why = "the subscription has no carry space attached, so its account \
-                       is unknown: name the account";
+            let why = "the subscription has no carry space attached, so its account is unknown; use \
+                 the account's DID";
             AdminError::invalid(why)
         });
         Ok(carry?.account)
@@ -152,8 +155,7 @@ fn parse(text: &str) -> Result<Suspended, AdminError> {
         return Ok(Suspended::Space(space));
     }
     let account = Did::parse(text).map(Suspended::Account);
-    account
-        .map_err(|_| AdminError::invalid("expected an account's DID, a space's id or an address"))
+    account.map_err(|_| AdminError::invalid("expected an account DID, a space id or an IP address"))
 }
 
 #[cfg(test)]

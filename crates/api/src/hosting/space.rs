@@ -74,7 +74,7 @@ impl Handler {
                 return self.back_up(&id).await;
             };
             if store.is_suspended(&Suspended::Space(space)).await? {
-                let cause = "this host doesn't carry the space";
+                let cause = "this host does not carry the space";
                 return Err(ApiError::new(StatusCode::FORBIDDEN, cause));
             }
             if replaces.is_none() {

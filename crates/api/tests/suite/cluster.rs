@@ -177,7 +177,7 @@ async fn only_the_current_leader_runs_jobs_and_any_instance_sweeps_on_request() 
     old.leadership.send_replace(None);
     eventually!(failing() == [0; 3]);
 
-    assert_eq!(old.service.sweep().await.unwrap().forgotten, 1);
+    assert_eq!(old.service.sweep().await.unwrap().deleted_subscriptions, 1);
 
     // The hourly sweep runs at the start of a term, in a former leader too.
     new.store.write_subscription(&insert).await.unwrap();
@@ -240,7 +240,7 @@ async fn a_late_backup_does_not_undo_a_shortened_paid_period() {
     for at in [NOW + DAY, NOW] {
         // A slow writer records a superseded revision.
         host.store.mark_documented(&id, 0).await.unwrap();
-        let body = format!(r#"{{"at":{at}}}"#);
+        let body = format!(r#"{{"paid_until":{at}}}"#);
         assert_eq!(cluster.admin(&host, &route, &body).await, 200);
         assert_eq!(host.backup().unwrap().paid_until, at);
     }

@@ -1,6 +1,7 @@
 //! Tests of the hosting API over real sockets, using the test vectors of part 08.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test code")]
 
+mod admin_reference;
 mod attach;
 mod cluster;
 mod job_isolation;

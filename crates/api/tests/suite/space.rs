@@ -171,7 +171,7 @@ async fn a_lapsed_space_subscription_is_swept() {
         (&payload["state"], &payload["carrying"]),
         (&json!("grace"), &json!(true))
     );
-    assert_eq!(host.service.sweep().await.unwrap().forgotten, 0);
+    assert_eq!(host.service.sweep().await.unwrap().deleted_subscriptions, 0);
     assert!(host.is_held(&club).await);
     host.pay(&club, now - 30 * DAY - 1).await;
     let lapsed = host.space_status(&club).await;
@@ -179,7 +179,7 @@ async fn a_lapsed_space_subscription_is_swept() {
         (&lapsed["state"], &lapsed["carrying"]),
         (&json!("lapsed"), &json!(false))
     );
-    assert_eq!(host.service.sweep().await.unwrap().forgotten, 1);
+    assert_eq!(host.service.sweep().await.unwrap().deleted_subscriptions, 1);
     assert!(!host.is_held(&club).await);
     assert_eq!(host.space_status(&club).await["state"], "none");
 }

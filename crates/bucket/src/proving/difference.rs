@@ -114,7 +114,7 @@ impl What {
             What::Constitution => "constitution",
             What::Damaged { .. } => "damaged",
             What::Row { .. } => "row",
-            What::Disowned { .. } => "disowned",
+            What::Disowned { .. } => "refused",
             What::Head { .. } => "head",
             What::NotInStore { .. } => "not-in-store",
             What::NotInBucket { .. } => "not-in-bucket",
@@ -153,7 +153,7 @@ impl SegmentFault {
     /// In a word for programs.
     pub fn word(self) -> &'static str {
         match self {
-            SegmentFault::Gone => "gone",
+            SegmentFault::Gone => "missing",
             SegmentFault::Damaged => "damaged",
             SegmentFault::Length => "length",
             SegmentFault::Versions => "versions",
@@ -165,7 +165,7 @@ impl FileFault {
     /// In a word for programs.
     pub fn word(self) -> &'static str {
         match self {
-            FileFault::Gone => "gone",
+            FileFault::Gone => "missing",
             FileFault::Damaged => "damaged",
             FileFault::List => "list",
         }

@@ -64,7 +64,7 @@ async fn fill(folder: &Path, address: SocketAddr) -> Small {
     };
     let body = serde_json::to_vec(&request).unwrap();
     AdminClient::new(folder)
-        .call::<CarriedView>(Method::POST, "/admin/carried", body)
+        .call::<CarriedView>(Method::POST, "/admin/spaces", body)
         .await
         .unwrap();
     let plan = ScriptPlan {

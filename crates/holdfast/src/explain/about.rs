@@ -67,7 +67,7 @@ pub(super) fn says(kind: &Kind) -> String {
             assigned: true,
             via_invite: Some(invite),
         } => format!(
-            "joins {} to the role {} by the invite {invite}",
+            "gives {} the role {} through the invite {invite}",
             shown_text(did),
             shown_text(role)
         ),
@@ -82,7 +82,7 @@ pub(super) fn says(kind: &Kind) -> String {
             shown_text(did)
         ),
         Kind::Assign { did, role, .. } => format!(
-            "takes the role {} from {}",
+            "removes the role {} from {}",
             shown_text(role),
             shown_text(did)
         ),
@@ -92,7 +92,7 @@ pub(super) fn says(kind: &Kind) -> String {
             role,
             open,
         } => format!(
-            "{} the invite {} to the role {}",
+            "{} the invite {} for the role {}",
             if *open { "opens" } else { "closes" },
             shown_text(invite_key),
             shown_text(role)
@@ -108,17 +108,17 @@ pub(super) fn says(kind: &Kind) -> String {
             shown(name)
         ),
         Kind::Key { key_id, .. } => format!("changes the key to {}", shown_text(key_id)),
-        Kind::Relays { .. } => "names the relays the members meet on".to_owned(),
-        Kind::Keepers { .. } => "names the nodes that keep the space whole".to_owned(),
+        Kind::Relays { .. } => "sets the space's relays".to_owned(),
+        Kind::Keepers { .. } => "sets the space's keepers".to_owned(),
         Kind::Fork {
             writer,
             collection,
             from,
         } => format!(
-            "proves that the line of {writer} in {} is not one from place {from} on",
+            "proves that the line of {writer} in {} forks at place {from}",
             shown(collection)
         ),
-        Kind::StepDown { did } => format!("has {} step down as a founder", shown_text(did)),
-        Kind::Succeed { space } => format!("names the space {space} a successor"),
+        Kind::StepDown { did } => format!("ends the founder status of {}", shown_text(did)),
+        Kind::Succeed { space } => format!("names the space {space} as a successor"),
     }
 }

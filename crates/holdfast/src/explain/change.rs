@@ -153,8 +153,8 @@ fn of_status(status: Option<Status>) -> Ruling {
             Verdict::Applied,
             "4.3.4",
             None,
-            "it is allowed as its author saw the space, no reduction that stands strikes it, \
-             and it is allowed counting only what stands of what it saw"
+            "the change is allowed in its author's view, is not struck by a reduction that \
+             stands, and is still allowed when struck changes are ignored"
                 .to_owned(),
         ),
         Some(Status::Refused(refusal)) => ruling(
@@ -167,8 +167,8 @@ fn of_status(status: Option<Status>) -> Ruling {
             Verdict::Struck,
             "4.3.3",
             Some("struck"),
-            "a reduction that is not struck itself reaches it and does not cover it; but for \
-             a revoke or a fork proof, neither had seen the other"
+            "a reduction that is not itself struck reaches the change and does not cover it; \
+             unless the reduction is a revoke or a fork proof, the two are concurrent"
                 .to_owned(),
         ),
         Some(Status::Struck { rests, .. }) => {
@@ -178,8 +178,8 @@ fn of_status(status: Option<Status>) -> Ruling {
                 "4.3.4",
                 rests.map(|refusal| refusal.word()),
                 format!(
-                    "it rests on a change that was struck: it was allowed as its author saw \
-                     the space, and is not counting only what stands of that{why}"
+                    "the change depends on a struck change: it is allowed in its author's \
+                     view, but not when struck changes are ignored{why}"
                 ),
             )
         }
@@ -187,7 +187,7 @@ fn of_status(status: Option<Status>) -> Ruling {
             Verdict::Waiting,
             "4.2",
             Some("seen-missing"),
-            "its `seen` names what is not held, or waits itself".to_owned(),
+            "`seen` names a change that is missing or still waiting".to_owned(),
         ),
     }
 }
@@ -198,7 +198,7 @@ pub(super) fn of_chain(chain: &Result<Missing, ChainRefusal>) -> Ruling {
         Ok(missing) => (
             Verdict::NotYet,
             missing.reason(),
-            "the version it follows, or its record's first, is not held".to_owned(),
+            "the previous version or the record's first version is missing".to_owned(),
         ),
         Err(refusal) => (
             Verdict::Refused,

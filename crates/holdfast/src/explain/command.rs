@@ -10,6 +10,7 @@ use super::files::FileFacts;
 use super::held::{Held, named_by};
 use super::source::{Bundle, HostSource, Source};
 use crate::config::{Config, ConfigArgs};
+use crate::plural::count;
 use crate::pretty_json::pretty;
 
 /// Files that wait of which it tells.
@@ -88,7 +89,7 @@ pub async fn run(args: &ExplainArgs, config: &Config) -> Result<Said> {
         if let Some(reason) = source.stall().await?.describe(&id) {
             bail!("the version is not stored: {reason}");
         }
-        bail!("no version of this space with that id is here");
+        bail!("the space has no version with this id here");
     };
     let told = match args.json {
         true => pretty(&told.as_json()),
@@ -101,14 +102,14 @@ async fn source(args: &ExplainArgs, config: &Config) -> Result<(Source, Option<S
     match (&args.space, &args.constitution) {
         (_, Some(constitution)) => {
             if args.segments.is_empty() {
-                bail!("expected segment files or folders with segments beside --constitution");
+                bail!("--constitution needs segment files or folders as arguments");
             }
             let bundle = Bundle::open(constitution, &args.segments)?;
             let note = match bundle.passed_over() {
                 0 => None,
-                count => Some(format!(
-                    "{count} segments were passed over: their bytes are not those their names \
-                     vouch for"
+                skipped => Some(format!(
+                    "skipped {}: the content does not match the hash in the file name",
+                    count(skipped as u64, "segment")
                 )),
             };
             Ok((Source::Bundle(Box::new(bundle)), note))
@@ -118,6 +119,6 @@ async fn source(args: &ExplainArgs, config: &Config) -> Result<(Source, Option<S
             let host = HostSource::open(config, space).await?;
             Ok((Source::Host(host), None))
         }
-        (None, None) => bail!("expected --space with a space's id, or --constitution with a file"),
+        (None, None) => bail!("specify --space ID or --constitution FILE"),
     }
 }

@@ -15,7 +15,7 @@ pub struct Mention {
     pub kind: Option<&'static str>,
     /// The account it speaks for.
     pub account: Option<String>,
-    /// What it comes to: a verdict's word, `constitution`, or `not-held`.
+    /// What it comes to: a verdict's word, `constitution`, or `missing`.
     pub status: &'static str,
 }
 
@@ -133,7 +133,7 @@ impl BodyFacts {
     /// The word for it.
     pub fn word(self) -> &'static str {
         match self {
-            BodyFacts::Read => "read",
+            BodyFacts::Read => "readable",
             BodyFacts::None => "none",
             BodyFacts::Sealed => "sealed",
             BodyFacts::Missing => "missing",

@@ -70,7 +70,7 @@ pub enum Why {
 }
 
 /// The bucket's refusals are in the host's log and nowhere else.
-const OR_THE_BUCKET: &str = ", or for the bucket where the log says that it takes no file";
+const OR_THE_BUCKET: &str = ", or for the bucket if the log shows failed uploads";
 
 impl FileFacts {
     /// What is told of at most `most_told` files of a space that may have `most_bytes` of them, and of
@@ -131,12 +131,12 @@ impl Why {
     pub fn word(&self) -> &'static str {
         match self {
             Why::Frozen => "frozen",
-            Why::Full => "full",
-            Why::NotHeld => "not-held",
-            Why::Room { .. } => "room",
-            Why::Quota { .. } => "quota",
-            Why::Device => "device",
-            Why::Rest { .. } => "rest",
+            Why::Full => "quota-reached",
+            Why::NotHeld => "carry-space-only",
+            Why::Room { .. } => "file-limit",
+            Why::Quota { .. } => "exceeds-quota",
+            Why::Device => "not-received",
+            Why::Rest { .. } => "incomplete",
         }
     }
 }
@@ -146,31 +146,32 @@ impl fmt::Display for Why {
         match self {
             Why::Frozen => write!(
                 f,
-                "for the space to take in more than `sys.*`: it is frozen, since whoever has it \
-                 carried takes far more room than they may"
+                "blocked: the space is frozen because its subscriptions are far above their \
+                 quotas"
             ),
             Why::Full => write!(
                 f,
-                "for room: whoever has the space carried takes all they may"
+                "blocked: the space's subscriptions have used up their quotas"
             ),
             Why::NotHeld => write!(
                 f,
-                "for somebody to ask for the space: it is held as a carry space alone, for its \
-                 `sys.*` versions"
+                "blocked: the space is hosted only as a carry space, which stores only `sys.*` \
+                 versions"
             ),
             Why::Room { most } => write!(
                 f,
-                "for room: the space may have {most} bytes of files (files.bytes-per-space)"
+                "blocked: the space is limited to {most} bytes of files \
+                 (`files.bytes-per-space`)"
             ),
             Why::Quota { left } => write!(
                 f,
-                "for room: whoever has the space carried has {left} bytes left"
+                "blocked: the file exceeds the remaining quota of {left} bytes"
             ),
-            Why::Device => write!(f, "for a device that has it{OR_THE_BUCKET}"),
+            Why::Device => write!(f, "waiting for a device that has it{OR_THE_BUCKET}"),
             Why::Rest { there, of } => write!(
                 f,
-                "for a device that has the rest{OR_THE_BUCKET}: {there} of {of} parts are in the \
-                 bucket"
+                "{there} of {of} parts stored; waiting for a device that has the \
+                 rest{OR_THE_BUCKET}"
             ),
         }
     }

@@ -137,7 +137,7 @@ impl Held {
             return "constitution";
         }
         match self.access.get(id) {
-            None => "not-held",
+            None => "missing",
             Some(Access::NoEvent(..)) => "no-event",
             Some(Access::Chain(_, Ok(_))) => "not-yet",
             Some(Access::Chain(_, Err(_)) | Access::Refused(..)) => "refused",

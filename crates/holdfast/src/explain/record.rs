@@ -110,7 +110,7 @@ impl Held {
             (Step::Standing(8), _) => Some("stub"),
             (Step::Judge(2), Some("fork")) => Some("line-forked"),
             (Step::Judge(2), _) => Some("key-revoked"),
-            (Step::Judge(4), _) => Some("access-taken"),
+            (Step::Judge(4), _) => Some("access-removed"),
             (Step::Judge(5), _) => Some("rests-on-struck"),
             _ => None,
         };

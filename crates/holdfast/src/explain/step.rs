@@ -113,38 +113,39 @@ pub(super) fn step_of_judging(number: &str) -> WhichStep {
 pub(super) fn rule_of(step: Step) -> &'static str {
     match step {
         Step::Standing(5) | Step::Judge(1) => {
-            "what its writer saw is not all known here, so nobody can say yet"
+            "some access changes that the writer had seen are missing, so the version cannot \
+             be judged yet"
         }
         Step::Standing(7) | Step::Judge(3) => {
-            "its author was no member as it saw the space, or held no role there that \
-             grants the command with these arguments"
+            "in its own view, the author was not a member or had no role that grants the \
+             command with these arguments"
         }
         Step::Standing(8) => {
-            "it is a stub, and a policy of a grant reads the body: the whole version is \
-             judged when it comes"
+            "the version is a stub and a grant's policy reads the body, so it is judged when \
+             the whole version arrives"
         }
         Step::Judge(2) => {
-            "its author revoked the key that signed it, or that key's line is proven to \
-             fork at its place or before, and no cutoff covers it"
+            "the signing key was revoked, or its line provably forks at or before this \
+             version, and no cutoff covers the version"
         }
         Step::Judge(4) => {
-            "its author's access was taken away by a change its writer had not seen, and \
-             no cutoff covers it"
+            "a change that the writer had not seen removed the author's access, and no cutoff \
+             covers the version"
         }
         Step::Judge(5) => {
-            "it rests on a change that was struck: counting only the changes that stand of \
-             what its writer saw, its author might not have written it"
+            "the version depends on a struck change: the author lacks permission when struck \
+             changes are ignored"
         }
         Step::Judge(6) => {
-            "its author might write it as it saw the space and might counting only what \
-             stands of that, and no change its writer had not seen takes it away, or one's \
-             cutoff covers it"
+            "the author had permission in its own view, even with struck changes ignored, and \
+             no change that it had not seen removes that permission without a cutoff that \
+             covers the version"
         }
-        Step::Judge(_) | Step::Standing(_) => "a step that takes no version away",
+        Step::Judge(_) | Step::Standing(_) => "this step does not withdraw versions",
     }
 }
 
 /// The words for a change refused by the grant rule (03 §4.5).
 pub(super) fn rule_of_refusal(refusal: ChangeRefusal) -> String {
-    format!("as its author saw the space: {refusal}")
+    format!("in its author's view: {refusal}")
 }

@@ -63,9 +63,9 @@ fn files(facts: &FileFacts) -> Value {
     object([
         ("bytes", facts.bytes.into()),
         ("waiting", list(&facts.waiting, waiting_file)),
-        ("more", facts.is_more.into()),
+        ("waitingTruncated", facts.is_more.into()),
         ("withheld", list(&facts.withheld, id)),
-        ("moreWithheld", facts.is_more_withheld.into()),
+        ("withheldTruncated", facts.is_more_withheld.into()),
     ])
 }
 
@@ -75,7 +75,7 @@ fn waiting_file(file: &WaitingFile) -> Value {
         ("size", file.named.size.into()),
         ("since", file.since.into()),
         ("parts", file.parts.into()),
-        ("why", file.why.word().into()),
+        ("reason", file.why.word().into()),
     ])
 }
 
@@ -147,7 +147,7 @@ fn strike(strike: &StrikeFacts) -> Value {
 fn asked(asked: &AskedFacts) -> Value {
     match asked {
         AskedFacts::Membership => "membership".into(),
-        AskedFacts::OwnChoice => "own-choice".into(),
+        AskedFacts::OwnChoice => "nothing".into(),
         AskedFacts::Command { command, of } => {
             let of = list(of, |(account, arguments)| {
                 object([
@@ -155,7 +155,7 @@ fn asked(asked: &AskedFacts) -> Value {
                     ("arguments", arguments.clone().into()),
                 ])
             });
-            object([("command", (*command).into()), ("of", of)])
+            object([("command", (*command).into()), ("accounts", of)])
         }
     }
 }
@@ -163,15 +163,15 @@ fn asked(asked: &AskedFacts) -> Value {
 fn change(change: &ChangeFacts) -> Value {
     object([
         ("kind", change.kind.into()),
-        ("about", change.about.clone().into()),
+        ("subject", change.about.clone().into()),
         ("accountNamed", change.account_is_named.into()),
         ("author", place_or_null(change.author.as_ref())),
         (
             "authorAmongValid",
             place_or_null(change.author_among_valid.as_ref()),
         ),
-        ("asked", change.asked.as_ref().map_or(Value::Null, asked)),
-        ("struckOfSeen", list(&change.struck_of_seen, mention)),
+        ("requires", change.asked.as_ref().map_or(Value::Null, asked)),
+        ("seenButStruck", list(&change.struck_of_seen, mention)),
         ("struckBy", list(&change.struck_by, strike)),
         ("strikes", list(&change.strikes, strike)),
         ("disarmedBy", list(&change.disarmed_by, mention)),
@@ -188,12 +188,12 @@ fn record(record: &RecordFacts) -> Value {
             "authorAsSeen",
             place_or_null(record.author_as_seen.as_ref()),
         ),
-        ("authorAt", place_or_null(record.author_at.as_ref())),
+        ("authorAmongValid", place_or_null(record.author_at.as_ref())),
         (
             "withdrawnBy",
             record.withdrawn_by.as_ref().map_or(Value::Null, mention),
         ),
-        ("struckOfSeen", list(&record.struck_of_seen, mention)),
+        ("seenButStruck", list(&record.struck_of_seen, mention)),
         ("missing", list(&record.missing, mention)),
         (
             "definition",
@@ -214,7 +214,7 @@ fn definition(definition: &DefinitionFacts) -> Value {
     };
     let none = || Value::from(Vec::new());
     match definition {
-        DefinitionFacts::NotAsked => of("not-asked", Value::Null, Value::Null, none()),
+        DefinitionFacts::NotAsked => of("not-applicable", Value::Null, Value::Null, none()),
         DefinitionFacts::None => of("none", Value::Null, Value::Null, none()),
         DefinitionFacts::Contested(events) => {
             of("contested", Value::Null, Value::Null, list(events, mention))

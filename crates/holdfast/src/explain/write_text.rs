@@ -55,8 +55,8 @@ impl Overview {
         };
         out.line(0, &format!("Access changes: {counts}"));
         match self.key_due {
-            Some(true) => out.line(0, "The key is due for a change"),
-            Some(false) => out.line(0, "The key is not due for a change"),
+            Some(true) => out.line(0, "Key rotation is due"),
+            Some(false) => out.line(0, "Key rotation is not due"),
             None => {}
         }
         out.heading("Heads", self.heads.is_empty());
@@ -92,21 +92,24 @@ impl Overview {
 }
 
 fn file_lines(files: &FileFacts, out: &mut Lines) {
-    out.line(0, &format!("Files: {} bytes kept", files.bytes));
+    out.line(0, &format!("Files: {} bytes stored", files.bytes));
     if !files.waiting.is_empty() {
-        out.heading("Files that wait", false);
+        out.heading("Pending files", false);
     }
     for file in &files.waiting {
         let NamedFile { id, size } = file.named;
         out.line(1, &format!("{id}  {size} bytes"));
-        out.line(2, &format!("{}, {}", file.so_long(files.now), file.why));
+        out.line(
+            2,
+            &format!("pending {}, {}", file.so_long(files.now), file.why),
+        );
     }
     if files.is_more {
         out.line(1, "and more");
     }
     if !files.withheld.is_empty() {
         out.heading(
-            "Versions that don't stand, whose files aren't fetched",
+            "Versions whose files are not fetched because they do not stand",
             false,
         );
     }
@@ -154,8 +157,8 @@ impl Lines {
         for strike in strikes {
             let effect = match (strike.takes_effect, strike.is_mutual) {
                 (true, _) => "",
-                (false, true) => "; they strike each other, which counts for nothing",
-                (false, false) => "; without effect",
+                (false, true) => "; mutual strike, no effect",
+                (false, false) => "; no effect",
             };
             self.line(1, &format!("{}{effect}", mention_words(&strike.other)));
         }
@@ -211,7 +214,7 @@ fn place_words(place: &PlaceFacts) -> String {
         (true, true) => "founder".to_owned(),
         (true, false) => format!("founder, {}", roles.join(", ")),
         (false, false) => roles.join(", "),
-        (false, true) => "no member".to_owned(),
+        (false, true) => "not a member".to_owned(),
     }
 }
 
@@ -236,20 +239,23 @@ fn version_lines(version: &VersionFacts, out: &mut Lines) {
         1,
         &match account {
             Some(account) => format!("by {account}"),
-            None => "by no account that checks out".to_owned(),
+            None => "by an unverified account (invalid signature or note)".to_owned(),
         },
     );
     out.line(
         1,
         &format!(
-            "signed with {}, at place {} of its line there",
+            "signed with {}, at place {} of that key's line",
             shown_text(&version.author),
             version.place
         ),
     );
     match version.seen.is_empty() {
-        true => out.line(1, "its writer had seen the constitution alone"),
-        false => out.line(1, "its writer had seen these, and all they saw:"),
+        true => out.line(1, "the writer had seen only the constitution"),
+        false => out.line(
+            1,
+            "the writer had seen these access changes and their ancestors:",
+        ),
     }
     for seen in &version.seen {
         out.line(2, &mention_words(seen));
@@ -258,42 +264,48 @@ fn version_lines(version: &VersionFacts, out: &mut Lines) {
 
 fn change_lines(change: &ChangeFacts, out: &mut Lines) {
     out.line(0, "");
-    out.line(0, &format!("It {}", change.says));
+    out.line(0, &format!("This change {}", change.says));
     if !change.account_is_named {
         out.line(
             0,
-            "The history names no such account: a host would not store it (02 §9.4 A 4)",
+            "The access history does not name this account, so a host would not store the \
+             change (02 §9.4 A 4)",
         );
     }
     if let Some(author) = &change.author {
         out.line(
             0,
-            &format!("Its author, as it saw the space: {}", place_words(author)),
+            &format!("Author's roles in its own view: {}", place_words(author)),
         );
     }
     if let Some(author) = &change.author_among_valid {
         let place = place_words(author);
-        out.line(0, &format!("Counting only what stands of that: {place}"));
+        out.line(0, &format!("Ignoring struck changes: {place}"));
     }
     match &change.asked {
         None => {}
-        Some(AskedFacts::Membership) => out.line(0, "It asks that its author is a member"),
-        Some(AskedFacts::OwnChoice) => out.line(0, "It asks for nothing: it is its own choice"),
+        Some(AskedFacts::Membership) => out.line(0, "Requires: membership"),
+        Some(AskedFacts::OwnChoice) => {
+            out.line(0, "Requires: nothing (an account decides this for itself)")
+        }
         Some(AskedFacts::Command { command, of }) => {
-            out.line(0, &format!("It asks for {command}"));
+            out.line(0, &format!("Requires: {command}"));
             for (account, arguments) in of {
                 let arguments = shown(&arguments_text(arguments));
                 let account = shown_text(account);
-                out.line(1, &format!("of {account} with {arguments}"));
+                out.line(
+                    1,
+                    &format!("needed by {account}, with arguments {arguments}"),
+                );
             }
         }
     }
-    out.mentions("Waits for", &change.waits_for);
+    out.mentions("Waiting for", &change.waits_for);
     out.strikes("Struck by", &change.struck_by);
-    out.mentions("What it saw and doesn't count", &change.struck_of_seen);
+    out.mentions("Seen but struck", &change.struck_of_seen);
     out.strikes("Strikes", &change.strikes);
     out.mentions(
-        "Reached by, so that it ends its founder's status and nothing more",
+        "Limited to ending the founder's status by",
         &change.disarmed_by,
     );
 }
@@ -301,39 +313,36 @@ fn change_lines(change: &ChangeFacts, out: &mut Lines) {
 fn record_lines(record: &RecordFacts, out: &mut Lines) {
     out.line(0, "");
     match record.command {
-        None => out.line(0, "It asks that its author is a member"),
-        Some(command) => out.line(0, &format!("It asks for {command}")),
+        None => out.line(0, "Requires: membership"),
+        Some(command) => out.line(0, &format!("Requires: {command}")),
     }
     match record.by_creator {
         None => {}
-        Some(true) => out.line(1, "its account is the record's creator"),
-        Some(false) => out.line(1, "its account is not the record's creator"),
+        Some(true) => out.line(1, "the account created the record"),
+        Some(false) => out.line(1, "the account did not create the record"),
     }
     out.line(
         1,
         match record.body {
-            BodyFacts::Read => "its body can be read here",
-            BodyFacts::None => "it has no body",
-            BodyFacts::Sealed => "its body can't be read here: a policy on it is taken as holding",
-            BodyFacts::Missing => "its body isn't here: it is a stub",
+            BodyFacts::Read => "the body is readable",
+            BodyFacts::None => "the version has no body",
+            BodyFacts::Sealed => "the body is encrypted, so policies on it are assumed to hold",
+            BodyFacts::Missing => "the body is missing: the version is a stub",
         },
     );
     if let Some(author) = &record.author_as_seen {
         let place = place_words(author);
-        out.line(0, &format!("Its author, as it saw the space: {place}"));
+        out.line(0, &format!("Author's roles in its own view: {place}"));
     }
     if let Some(author) = &record.author_at {
         let place = place_words(author);
-        out.line(0, &format!("Counting only what stands of that: {place}"));
+        out.line(0, &format!("Ignoring struck changes: {place}"));
     }
     if let Some(by) = &record.withdrawn_by {
         out.mentions("Withdrawn by", std::slice::from_ref(by));
     }
     out.mentions("Missing", &record.missing);
-    out.mentions(
-        "What its writer saw and doesn't count",
-        &record.struck_of_seen,
-    );
+    out.mentions("Seen but struck", &record.struck_of_seen);
     if let Some(definition) = &record.definition {
         definition_lines(definition, out);
     }
@@ -360,12 +369,9 @@ fn definition_lines(definition: &DefinitionFacts, out: &mut Lines) {
             out.line(0, "The definition in force:");
             out.line(1, &mention_words(event));
             match rules.as_deref() {
-                None => out.line(
-                    1,
-                    "it is invalid or can't be read here: no rules are checked",
-                ),
+                None => out.line(1, "it is invalid or encrypted, so no rules are checked"),
                 Some([]) => out.line(1, "it has no rules"),
-                Some(rules) => out.line(1, &format!("its rules: {}", rules.join(", "))),
+                Some(rules) => out.line(1, &format!("rules: {}", rules.join(", "))),
             }
         }
     }
@@ -379,6 +385,6 @@ fn not_applied_lines(one: &NotApplied, out: &mut Lines) {
         out.line(2, &format!("struck by {}", ids_words(&one.struck_by)));
     }
     for missing in &one.waits_for {
-        out.line(2, &format!("waits for {}", mention_words(missing)));
+        out.line(2, &format!("waiting for {}", mention_words(missing)));
     }
 }

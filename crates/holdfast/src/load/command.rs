@@ -27,6 +27,7 @@ use super::runner;
 use super::schedule::Schedule;
 use super::signing::{Kind, Script, ScriptPlan};
 use super::writer::Writer;
+use crate::plural::count;
 use crate::private_file;
 
 /// Memory budget for pre-signed messages, in bytes.
@@ -150,7 +151,11 @@ pub async fn prepare(
         .collect::<Result<_, _>>()?;
     let subscribed = subscribe(urls.first().context("set --url")?, &account, &spaces).await;
     let subscription = subscribed.map_err(|error| explain(&error, &account))?;
-    writeln!(notes, "Subscribed with {} spaces; signing", spaces.len())?;
+    writeln!(
+        notes,
+        "Subscribed with {}; signing",
+        count(spaces.len() as u64, "space")
+    )?;
 
     let scripts = sign(args, &account, &spaces).await?;
     let connecting = scripts
@@ -170,7 +175,7 @@ pub async fn prepare(
              `limits.sockets-per-address` and `limits.new-per-address-per-second`"
         )
     })?;
-    writeln!(notes, "Connected {} devices", writers.len())?;
+    writeln!(notes, "Connected {}", count(writers.len() as u64, "device"))?;
     Ok((subscription, writers))
 }
 

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::read_back::ReadBack;
 use super::stats::{ConnectionStats, Summary};
+use crate::plural::count;
 
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -79,7 +80,11 @@ impl fmt::Display for Second {
             writeln!(f, "{:>4} s  {kind}  {summary}", self.at)?;
         }
         if self.disconnected > 0 {
-            writeln!(f, "        {} devices disconnected", self.disconnected)?;
+            writeln!(
+                f,
+                "        {} disconnected",
+                count(self.disconnected, "device")
+            )?;
         }
         Ok(())
     }
@@ -102,13 +107,15 @@ impl fmt::Display for Total {
             )?;
         }
         if self.unsent > 0 {
-            writeln!(f, "  {} versions not sent", self.unsent)?;
+            writeln!(f, "  {} not sent", count(self.unsent, "version"))?;
         }
         let it = &self.connections;
         writeln!(
             f,
-            "  {} redials, {} refused handshakes, {} failed connects",
-            it.redials, it.refused_handshakes, it.failed_connects
+            "  {}, {}, {}",
+            count(it.redials, "redial"),
+            count(it.refused_handshakes, "refused handshake"),
+            count(it.failed_connects, "failed connect")
         )?;
         for (error, count) in &it.errors {
             writeln!(f, "    {count} × {error}")?;
@@ -118,8 +125,8 @@ impl fmt::Display for Total {
             if let Some(error) = &it.error {
                 writeln!(
                     f,
-                    "  {} versions could not be checked: {error}",
-                    it.unreadable
+                    "  {} could not be checked: {error}",
+                    count(it.unreadable as u64, "version")
                 )?;
             }
         }

@@ -112,7 +112,7 @@ impl ShardDirectory {
                     .is_none();
                 // A worker in this process reports outages itself.
                 if is_first && !self.connector.has_local_worker() {
-                    tracing::warn!(%error, "cannot refresh the shard map; routing by the last one");
+                    tracing::warn!(%error, "cannot refresh the shard map; using the cached one");
                 }
                 return;
             }
@@ -139,7 +139,7 @@ impl ShardDirectory {
         let cause = freshness
             .error
             .as_deref()
-            .unwrap_or("the database does not answer");
+            .unwrap_or("the database is not responding");
         Err(NotReady(format!("the shard map is outdated: {cause}")))
     }
 }

@@ -23,13 +23,13 @@ pub enum HostError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The settings name no bucket, or one that can't be opened.
-    #[error("the bucket: {0}")]
+    #[error("bucket: {0}")]
     OpenBucket(#[from] OpenBucketError),
     /// The bucket failed.
-    #[error("the bucket: {0}")]
+    #[error("bucket: {0}")]
     Bucket(#[from] BucketError),
     /// The bucket lacks a required operation.
-    #[error("the bucket does not work: {0}")]
+    #[error("bucket check failed: {0}")]
     Probe(#[from] ProbeError),
     /// There is no host key to serve with.
     #[error(transparent)]
@@ -44,7 +44,7 @@ pub enum HostError {
     #[error(transparent)]
     Mismatch(#[from] Mismatch),
     /// A port cannot be bound.
-    #[error("can't listen on {address}: {source}")]
+    #[error("cannot listen on {address}: {source}")]
     Listen {
         address: SocketAddr,
         #[source]
@@ -65,10 +65,10 @@ pub enum HostError {
     #[error(transparent)]
     Worker(#[from] StartError),
     /// A metric is registered twice.
-    #[error("the metrics: {0}")]
+    #[error("cannot register metrics: {0}")]
     Metrics(#[from] prometheus::Error),
     /// The system gave no random bytes.
-    #[error("the system gave no random bytes: {0}")]
+    #[error("the system random number generator failed: {0}")]
     Randomness(#[from] getrandom::Error),
 }
 

@@ -21,6 +21,7 @@ use crate::config::{Config, ConfigArgs};
 use crate::database::{Database, DatabaseError};
 use crate::open_bucket::BesideHost;
 use crate::ownership::{self, Ownership, Purpose};
+use crate::plural::count;
 use crate::restore;
 
 pub use report::{DifferenceView, RepairView, Report, SpaceView};
@@ -57,10 +58,15 @@ pub struct VerifyArgs {
 /// The database or the bucket cannot be used, or a repair was requested while workers run.
 pub async fn run(args: &VerifyArgs, config: &Config, notes: &mut dyn Write) -> Result<Report> {
     let asked = args.spaces.iter().map(|space| ContentId::parse(space));
-    let asked: Vec<ContentId> = asked.collect::<Result<_, _>>().context("a space's id")?;
+    let asked: Vec<ContentId> = asked
+        .collect::<Result<_, _>>()
+        .context("invalid space id")?;
     // Opening a store makes it, and there is nothing to verify in a new one.
     if !config.uses_postgres() && !config.data.try_exists()? {
-        bail!("there is no data folder {}", config.data.display());
+        bail!(
+            "the data folder {} does not exist; check --data",
+            config.data.display()
+        );
     }
     let opened = match config.uses_postgres() {
         true => Database::open_beside(config).await,
@@ -73,8 +79,10 @@ pub async fn run(args: &VerifyArgs, config: &Config, notes: &mut dyn Write) -> R
                 ..
             },
         ) => {
-            return Err(error)
-                .context("the host that has the data folder open must be stopped first");
+            return Err(error).context(
+                "stop the host first: verifying SQLite needs exclusive access to the data \
+                     folder",
+            );
         }
         opened => opened?,
     };
@@ -129,13 +137,13 @@ impl Verifier<'_> {
         if !asked.is_empty() {
             for space in asked {
                 if !self.verify(&space).await? {
-                    bail!("the space {space} is not held here");
+                    bail!("space {space} is not hosted here");
                 }
             }
             return Ok(self.report);
         }
         self.count_unknown_spaces().await?;
-        if self.repairs && self.report.unknown > 0 {
+        if self.repairs && self.report.unknown_spaces > 0 {
             restore::merge(self.config, self.database, &self.bucket, false).await?;
             self.count_unknown_spaces().await?;
         }
@@ -155,11 +163,11 @@ impl Verifier<'_> {
 
     /// Counts the spaces that the bucket lists and the database does not host.
     async fn count_unknown_spaces(&mut self) -> Result<()> {
-        self.report.unknown = 0;
+        self.report.unknown_spaces = 0;
         let bucket = self.bucket.clone();
         let mut listed = bucket.carried_spaces();
         while let Some(space) = listed.next().await {
-            self.report.unknown += u64::from(self.is_unknown(&space?).await?);
+            self.report.unknown_spaces += u64::from(self.is_unknown(&space?).await?);
         }
         Ok(())
     }
@@ -228,10 +236,10 @@ impl Verifier<'_> {
                 // The pipe may be closed.
                 Err(_) => drop(writeln!(
                     self.notes,
-                    "{} spaces done; of the next, {} versions, {} segments and {} MiB of files",
-                    self.report.spaces,
-                    progress.versions(),
-                    progress.segments(),
+                    "Verified {}; current space: {}, {}, {} MiB of files",
+                    count(self.report.spaces, "space"),
+                    count(progress.versions(), "version"),
+                    count(progress.segments(), "segment"),
                     progress.file_bytes() >> 20,
                 )),
             }

@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use anyhow::Result;
-use bucket::{Difference, Mended, Proof, What};
+use bucket::{Difference, Mend, Mended, Proof, What};
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 use serde::Serialize;
+
+use crate::plural::count;
 
 /// The most differences of one kind that are told one by one, in each space.
 const MOST_TOLD: u64 = 10;
 
 /// What was found in all spaces.
 #[derive(Clone, Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub struct Report {
     /// Spaces verified.
     pub spaces: u64,
@@ -23,28 +24,27 @@ pub struct Report {
     /// Segments in the bucket, each of which was read.
     pub segments: u64,
     /// Unrecorded segments whose versions are all in the database: harmless, and deleted in time.
-    pub left_over: u64,
+    pub orphaned_segments: u64,
     /// Files in the bucket, each chunk of which was read.
     pub files: u64,
     /// Their bytes.
     pub file_bytes: u64,
     /// Files in the bucket that no version names: harmless.
-    pub left_over_files: u64,
+    pub orphaned_files: u64,
     /// Spaces that are yet to be read back from the bucket, and were not verified.
-    pub to_read_back: u64,
+    pub pending_restores: u64,
     /// Spaces that the bucket lists as held and the database doesn't know.
-    pub unknown: u64,
+    pub unknown_spaces: u64,
     /// Whether the database is older than the bucket.
     pub rolled_back: bool,
     /// Whether `--repair` began a recovery from such a rollback.
     pub recovered: bool,
     /// Spaces in which something differed.
-    pub differing: Vec<SpaceView>,
+    pub inconsistent_spaces: Vec<SpaceView>,
 }
 
 /// A space in which something differed.
 #[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub struct SpaceView {
     /// The space's id.
     pub space: String,
@@ -60,50 +60,57 @@ pub struct SpaceView {
 
 /// One difference.
 #[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub struct DifferenceView {
     /// Its kind.
-    pub what: &'static str,
+    pub kind: &'static str,
     /// The version, collection or segment it is about.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub of: Option<String>,
+    pub subject: Option<String>,
     /// What is wrong with it, in a word.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<&'static str>,
     /// What can mend it.
-    pub mend: &'static str,
+    pub repair_source: &'static str,
+    /// The difference and its remedy, in one line.
+    pub message: String,
 }
 
 /// What came of mending a space.
 #[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub struct RepairView {
     /// Versions written to the bucket.
-    pub written: u64,
+    pub versions_written: u64,
     /// Files put right: those that the bucket lacks are fetched from devices again.
-    pub files: u64,
+    pub files_repaired: u64,
     /// The host reads the space back from the bucket when it starts.
-    pub is_read_back: bool,
+    pub restore_scheduled: bool,
     /// Differences that are left.
-    pub left: u64,
+    pub remaining_differences: u64,
 }
 
 impl Report {
     /// Whether nothing differs, or nothing does any more.
     pub fn is_good(&self) -> bool {
-        let is_mended = |space: &SpaceView| space.repair.as_ref().is_some_and(|it| it.left == 0);
-        !self.rolled_back && self.unknown == 0 && self.differing.iter().all(is_mended)
+        let is_mended = |space: &SpaceView| {
+            space
+                .repair
+                .as_ref()
+                .is_some_and(|it| it.remaining_differences == 0)
+        };
+        !self.rolled_back
+            && self.unknown_spaces == 0
+            && self.inconsistent_spaces.iter().all(is_mended)
     }
 
     pub(super) fn add(&mut self, space: ContentId, proof: &Proof, mended: Option<&Mended>) {
         self.spaces += 1;
         self.versions += proof.versions;
         self.segments += proof.segments;
-        self.left_over += proof.left_over;
+        self.orphaned_segments += proof.left_over;
         self.files += proof.files;
         self.file_bytes += proof.file_bytes;
-        self.left_over_files += proof.left_over_files.len() as u64;
-        self.to_read_back += u64::from(proof.is_lost);
+        self.orphaned_files += proof.left_over_files.len() as u64;
+        self.pending_restores += u64::from(proof.is_lost);
         if proof.differences.is_empty() {
             return;
         }
@@ -117,15 +124,15 @@ impl Report {
                 told.push(DifferenceView::from(difference));
             }
         }
-        self.differing.push(SpaceView {
+        self.inconsistent_spaces.push(SpaceView {
             space: space.to_string(),
             counts,
             differences: told,
             repair: mended.map(|mended| RepairView {
-                written: mended.written,
-                files: mended.files,
-                is_read_back: mended.is_read_back,
-                left: mended.left.differences.len() as u64,
+                versions_written: mended.written,
+                files_repaired: mended.files,
+                restore_scheduled: mended.is_read_back,
+                remaining_differences: mended.left.differences.len() as u64,
             }),
         });
     }
@@ -139,22 +146,21 @@ impl Report {
             return Ok(serde_json::to_string_pretty(self)? + "\n");
         }
         let mut text = String::new();
-        for space in &self.differing {
+        for space in &self.inconsistent_spaces {
             space.tell(&mut text)?;
         }
         writeln!(
             text,
-            "Verified {} spaces: {} versions, {} segments, {} files. {}",
-            self.spaces - self.to_read_back,
-            self.versions,
-            self.segments,
-            self.files,
-            match self.differing.len() {
+            "Verified {}: {}, {}, {}. {}",
+            count(self.spaces - self.pending_restores, "space"),
+            count(self.versions, "version"),
+            count(self.segments, "segment"),
+            count(self.files, "file"),
+            match self.inconsistent_spaces.len() as u64 {
                 0 if !self.is_good() => "The database and the bucket differ.".to_owned(),
-                0 if self.to_read_back > 0 => "The restore is not finished.".to_owned(),
-                0 => "Nothing differs.".to_owned(),
-                1 => "Something differed in 1 space.".to_owned(),
-                spaces => format!("Something differed in {spaces} spaces."),
+                0 if self.pending_restores > 0 => "The restore is not finished.".to_owned(),
+                0 => "No differences found.".to_owned(),
+                spaces => format!("Found differences in {}.", count(spaces, "space")),
             }
         )?;
         if self.rolled_back {
@@ -169,33 +175,30 @@ impl Report {
                 "The database was older than the bucket. Repeat any recent suspensions."
             )?;
         }
-        if self.to_read_back > 0 {
+        if self.pending_restores > 0 {
+            let spaces = count(self.pending_restores, "space");
             writeln!(
                 text,
-                "{} spaces are yet to be read back from the bucket, by the host when it runs.",
-                self.to_read_back
+                "Skipped {spaces} that the host has yet to restore from the bucket."
             )?;
         }
-        if self.unknown > 0 {
+        if self.unknown_spaces > 0 {
+            let spaces = count(self.unknown_spaces, "space");
             writeln!(
                 text,
-                "{} more spaces are listed in the bucket, and the database doesn't know them: `holdfast restore` has it know them.",
-                self.unknown
+                "The bucket lists {spaces} missing from the database. Run `holdfast restore`."
             )?;
         }
-        if self.left_over > 0 {
+        if self.orphaned_segments > 0 {
+            let segments = count(self.orphaned_segments, "orphaned segment");
             writeln!(
                 text,
-                "{} segments are left over in the bucket: harmless, the host deletes them.",
-                self.left_over
+                "The bucket has {segments}, which the host will delete."
             )?;
         }
-        if self.left_over_files > 0 && !self.rolled_back {
-            writeln!(
-                text,
-                "{} files in the bucket are named by no version: the host deletes them.",
-                self.left_over_files
-            )?;
+        if self.orphaned_files > 0 && !self.rolled_back {
+            let files = count(self.orphaned_files, "orphaned file");
+            writeln!(text, "The bucket has {files}, which the host will delete.")?;
         }
         Ok(text)
     }
@@ -205,7 +208,7 @@ impl SpaceView {
     fn tell(&self, text: &mut String) -> std::fmt::Result {
         writeln!(text, "{}", self.space)?;
         for difference in &self.differences {
-            writeln!(text, "  {}", difference.words())?;
+            writeln!(text, "  {}", difference.message)?;
         }
         let all: u64 = self.counts.values().flat_map(BTreeMap::values).sum();
         let told = self.differences.len() as u64;
@@ -215,72 +218,63 @@ impl SpaceView {
         let Some(repair) = &self.repair else {
             return Ok(());
         };
-        if repair.written > 0 {
+        if repair.versions_written > 0 {
+            let versions = count(repair.versions_written, "version");
+            writeln!(text, "  Wrote {versions} to the bucket.")?;
+        }
+        if repair.files_repaired > 0 {
+            let files = count(repair.files_repaired, "file");
             writeln!(
                 text,
-                "  {} versions were written to the bucket.",
-                repair.written
+                "  Repaired {files}; missing content will be fetched from devices."
             )?;
         }
-        if repair.files > 0 {
+        if repair.restore_scheduled {
             writeln!(
                 text,
-                "  {} files were put right; what the bucket lacks is fetched from devices again.",
-                repair.files
+                "  The host will restore this space from the bucket when it starts."
             )?;
         }
-        if repair.is_read_back {
-            writeln!(
-                text,
-                "  The host reads it back from the bucket when it starts."
-            )?;
-        }
-        match repair.left {
-            0 => writeln!(text, "  Mended."),
-            left => writeln!(text, "  Left as they are: {left}."),
+        match repair.remaining_differences {
+            0 => writeln!(text, "  Repaired."),
+            left => writeln!(text, "  Could not repair {}.", count(left, "difference")),
         }
     }
 }
 
-impl DifferenceView {
-    /// It in a line.
-    fn words(&self) -> String {
-        let what = match self.what {
-            "constitution" => "its constitution in the database is damaged",
-            "damaged" => "damaged in the database",
-            "row" => "the database notes otherwise than it says",
-            "disowned" => "stored, and refused by the space's history",
-            "head" => "later than what the database has as its record's current version",
-            "not-in-store" => "missing in the database",
-            "not-in-bucket" => "missing in the bucket",
-            "sum" => "the database's sums of the collection are wrong",
-            "totals" => "the database's count of versions or bytes is wrong",
-            "not-listed" => {
-                "the bucket doesn't list the space, so that a restore would not know of it"
-            }
-            "segment-not-in-store" => "the segment holds versions that the database lacks",
-            "file" => "the file is not in the bucket as it was kept",
-            "file-not-in-store" => "the file is in the bucket, and the database doesn't know it",
-            _ => "the segment is not in the bucket as it was written",
-        };
-        // A device named a collection: nothing in it is for a terminal to act on.
-        let of = self.of.iter().map(|of| format!("{}: ", of.escape_debug()));
-        let reason = self.reason.iter().map(|reason| format!(" ({reason})"));
-        let mend = match self.mend {
-            "store" => "the database can mend it",
-            "bucket" => "the bucket can mend it",
-            "devices" => "neither has what mends it: a device may",
-            _ => "nothing is known to mend it",
-        };
-        let parts = of.chain([what.to_owned()]).chain(reason);
-        parts.chain([format!("; {mend}")]).collect()
-    }
+fn message(difference: &Difference, subject: Option<&str>, reason: Option<&str>) -> String {
+    let problem = match difference.what {
+        What::Constitution => "the constitution is damaged in the database",
+        What::Damaged { .. } => "damaged in the database",
+        What::Row { .. } => "the database row does not match the version",
+        What::Disowned { .. } => "stored, but refused by the space's access history",
+        What::Head { .. } => "newer than the record's current version in the database",
+        What::NotInStore { .. } => "missing from the database",
+        What::NotInBucket { .. } => "missing from the bucket",
+        What::Sum { .. } => "the collection's sync sums in the database are wrong",
+        What::Totals => "the version or byte count in the database is wrong",
+        What::NotListed => "the bucket does not list the space, so a restore would miss it",
+        What::Segment { .. } => "the segment is missing or damaged in the bucket",
+        What::SegmentNotInStore { .. } => "the segment has versions that the database lacks",
+        What::File { .. } => "the file is missing or damaged in the bucket",
+        What::FileNotInStore { .. } => "the file is in the bucket but not recorded in the database",
+    };
+    let remedy = match difference.mend {
+        Mend::FromStore => "repairable from the database",
+        Mend::FromBucket => "repairable from the bucket",
+        Mend::ByDevices => "recoverable only from a device that has a copy",
+        Mend::Nothing => "not repairable",
+    };
+    // Collection names come from devices and may contain terminal control characters.
+    let subject = subject.map_or(String::new(), |it| format!("{}: ", it.escape_debug()));
+    let reason = reason.map_or(String::new(), |it| format!(" ({it})"));
+    format!("{subject}{problem}{reason}; {remedy}")
 }
 
 impl From<&Difference> for DifferenceView {
     fn from(difference: &Difference) -> DifferenceView {
         let what = &difference.what;
-        let (of, reason) = match what {
+        let (subject, reason) = match what {
             What::Damaged { version, reason } | What::Disowned { version, reason } => {
                 (Some(version.to_string()), Some(*reason))
             }
@@ -302,10 +296,11 @@ impl From<&Difference> for DifferenceView {
             what => (what.version().map(|version| version.to_string()), None),
         };
         DifferenceView {
-            what: what.word(),
-            of,
+            kind: what.word(),
+            message: message(difference, subject.as_deref(), reason),
+            subject,
             reason,
-            mend: difference.mend.word(),
+            repair_source: difference.mend.word(),
         }
     }
 }

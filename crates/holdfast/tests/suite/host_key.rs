@@ -102,7 +102,7 @@ fn a_key_missing_beside_data_is_an_error_that_says_what_to_do_and_makes_none() {
             matches!(error, HostKeyError::MissingBesideData { .. }),
             "{error}"
         );
-        assert!(error.to_string().contains("Put the file back"), "{error}");
+        assert!(error.to_string().contains("Restore the file"), "{error}");
         assert!(names(folder.path()).is_empty());
     }
 }

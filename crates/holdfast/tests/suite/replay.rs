@@ -193,7 +193,7 @@ fn what_is_no_case_is_told_with_the_file_it_is_in() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("none.json");
     let missing = run(&args(&path)).unwrap_err().to_string();
-    assert!(missing.starts_with(&format!("{}: the case can't be read", path.display())));
+    assert!(missing.starts_with(&format!("{}: cannot read the case", path.display())));
     std::fs::write(&path, "{}").unwrap();
     let told = run(&args(&path)).unwrap_err().to_string();
     let expected = "format: expected \"minca-access-case/1\", found nothing";

@@ -19,11 +19,11 @@ pub struct SweepReport {
     /// database clocks disagree.
     pub ran: bool,
     /// Subscriptions deleted.
-    pub forgotten: u64,
+    pub deleted_subscriptions: u64,
     /// Subscriptions that were kept but lost their carry space or pass.
-    pub detached: u64,
+    pub detached_subscriptions: u64,
     /// Restored spaces released because no subscription references them.
-    pub unexplained: u64,
+    pub released_spaces: u64,
 }
 
 impl SubscriptionService {
@@ -63,16 +63,17 @@ impl SubscriptionService {
         while has_unexplained {
             let delete_at = self.deadline(End::PassGone.keeps_for()).await?;
             let released = store.give_up_unexplained(delete_at, PAGE).await?;
-            report.unexplained += released;
+            report.released_spaces += released;
             has_unexplained = released == PAGE as u64;
         }
-        if report.forgotten + report.detached + report.unexplained > 0 {
+        if report.deleted_subscriptions + report.detached_subscriptions + report.released_spaces > 0
+        {
             self.control.notify().await;
             self.control.publish(Topic::Subscriptions).await;
             tracing::info!(
-                forgotten = report.forgotten,
-                detached = report.detached,
-                unexplained = report.unexplained,
+                deleted_subscriptions = report.deleted_subscriptions,
+                detached_subscriptions = report.detached_subscriptions,
+                released_spaces = report.released_spaces,
                 "swept subscriptions"
             );
         }
@@ -152,7 +153,7 @@ impl SubscriptionService {
                     let delete_at = self.deadline(End::Swept.keeps_for()).await?;
                     let forgotten = self.store.forget_subscription(id, revision, delete_at);
                     let forgotten = forgotten.await?;
-                    report.forgotten += u64::from(forgotten);
+                    report.deleted_subscriptions += u64::from(forgotten);
                     self.bucket
                         .deletions()
                         .record(DeletionKind::Subscription, forgotten.into());
@@ -166,7 +167,7 @@ impl SubscriptionService {
                     };
                     let written = self.store.write_subscription(&change).await?;
                     let detached = written == Written::Now;
-                    report.detached += u64::from(detached);
+                    report.detached_subscriptions += u64::from(detached);
                     detached
                 }
             };

@@ -23,7 +23,7 @@ impl FromStr for Quota {
             return Ok(Quota::Default);
         }
         let bytes = bytes(text).map(Quota::Bytes);
-        bytes.ok_or("expected `default` or an amount, as 500000000, 20GB or 1.5TiB")
+        bytes.ok_or("expected `default` or a size, such as 500000000, 20GB or 1.5TiB")
     }
 }
 
@@ -61,7 +61,10 @@ pub(super) fn second(text: &str) -> Result<u64, &'static str> {
     let time = day.or_else(|_| DateTime::parse_from_rfc3339(text).map(|time| time.to_utc()));
     let seconds = time.ok().map(|time| time.timestamp());
     let seconds = seconds.and_then(|seconds| u64::try_from(seconds).ok());
-    seconds.ok_or("expected a day from 1970 on, as 2027-03-31, or a time, as 2027-03-31T12:00:00Z")
+    seconds.ok_or(
+        "expected a date such as 2027-03-31 or a time such as 2027-03-31T12:00:00Z, not before \
+         1970",
+    )
 }
 
 /// The day of a second since 1970, by UTC.

@@ -153,27 +153,27 @@ pub async fn run(args: &AdminArgs, config: &Config, out: &mut impl Write) -> Res
         }
         AdminCommand::PaidUntil { id, at, .. } => {
             let path = format!("subscriptions/{}/paid-until", escaped(id));
-            let call = Call::put(path, &PaidUntilRequest { at: *at })?;
+            let call = Call::put(path, &PaidUntilRequest { paid_until: *at })?;
             asking.one::<SubscriptionView>(call).await
         }
         AdminCommand::Suspend { whom, .. } => {
-            let call = Call::new(Method::PUT, format!("suspended/{}", escaped(whom)));
+            let call = Call::new(Method::PUT, format!("suspensions/{}", escaped(whom)));
             asking.one::<SuspendedView>(call).await
         }
         AdminCommand::Resume { whom, .. } => {
-            let call = Call::new(Method::DELETE, format!("suspended/{}", escaped(whom)));
+            let call = Call::new(Method::DELETE, format!("suspensions/{}", escaped(whom)));
             asking.one::<SuspendedView>(call).await
         }
         AdminCommand::Suspended(_) => {
             let after = |last: &SuspendedView| format!("after={}", escaped(&last.id));
-            asking.all("suspended", after, usize::MAX).await
+            asking.all("suspensions", after, usize::MAX).await
         }
         AdminCommand::Sweep(_) => {
             let call = Call::new(Method::POST, "sweep".to_owned());
             asking.one::<SweepReport>(call).await
         }
         AdminCommand::Audit { last, .. } => {
-            let before = |last: &AuditView| format!("before={}", last.number);
+            let before = |last: &AuditView| format!("before={}", last.id);
             asking.all("audit", before, *last).await
         }
     }
@@ -253,6 +253,6 @@ impl<W: Write> Asking<'_, W> {
             true => serde_json::to_string(answer)?,
             false => answer.told(),
         };
-        writeln!(self.out, "{told}").context("nothing can be printed")
+        writeln!(self.out, "{told}").context("cannot write to standard output")
     }
 }

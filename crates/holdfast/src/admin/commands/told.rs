@@ -34,8 +34,8 @@ fn paid(subscription: &SubscriptionView) -> String {
 
 fn quota(bytes: Option<u64>) -> String {
     match bytes {
-        Some(bytes) => format!("up to {}", HumanBytes(bytes)),
-        None => "no quota".to_owned(),
+        Some(bytes) => format!("quota {}", HumanBytes(bytes)),
+        None => "unlimited quota".to_owned(),
     }
 }
 
@@ -43,19 +43,19 @@ impl Told for SubscriptionDetails {
     fn told(&self) -> String {
         let subscription = &self.subscription;
         let mut out = subscription.told();
-        if subscription.has_own_quota {
-            out += ", set for it alone";
+        if subscription.has_custom_quota {
+            out += " (custom)";
         }
-        let _ = write!(out, "\nMade on {}.", day(subscription.since));
+        let _ = write!(out, "\nCreated:      {}", day(subscription.created_at));
         if let Some(account) = &subscription.account {
             let _ = write!(out, "\nAccount:      {account}");
         }
         if let Some(space) = &subscription.carry_space {
             let _ = write!(out, "\nCarry space:  {space}");
         }
-        match &self.room {
-            Some(room) => out += &room_lines(room, is_own(&subscription.id)),
-            None if is_own(&subscription.id) => out += "\nIts pass wasn't handed over.",
+        match &self.usage {
+            Some(usage) => out += &usage_lines(usage, is_own(&subscription.id)),
+            None if is_own(&subscription.id) => out += "\nThe space's pass has not been submitted.",
             None => out += "\nNo carry space is attached.",
         }
         out
@@ -67,81 +67,81 @@ fn is_own(id: &str) -> bool {
     matches!(SubscriptionId::parse(id), Ok(SubscriptionId::Space(_)))
 }
 
-fn room_lines(room: &UsageView, is_own: bool) -> String {
-    let mut out = String::new();
-    if room.is_suspended {
-        let who = if is_own { "space" } else { "account" };
-        let _ = write!(out, "\nThe {who} is suspended: nothing is held for it.");
+fn usage_lines(usage: &UsageView, is_own: bool) -> String {
+    let (bytes, quota) = (HumanBytes(usage.bytes), quota(usage.quota));
+    let mut out = format!("\nUsage:        {bytes}, {quota}");
+    if !is_own {
+        let _ = write!(
+            out,
+            " ({} in the carry space)",
+            HumanBytes(usage.carry_space_bytes)
+        );
     }
-    let (bytes, quota) = (HumanBytes(room.bytes), quota(room.quota));
-    let _ = match is_own {
-        true => write!(out, "\nTakes {bytes}; {quota}."),
-        false => {
-            let carry_space = HumanBytes(room.carry_space_bytes);
-            write!(
-                out,
-                "\nTakes {bytes}, {carry_space} in the carry space; {quota}."
-            )
-        }
-    };
-    if room.is_full && !is_own {
-        out += " No further space is taken in.";
+    if usage.is_suspended {
+        let subject = if is_own { "space" } else { "account" };
+        let _ = write!(
+            out,
+            "\nThe {subject} is suspended, so this subscription hosts nothing."
+        );
     }
-    if Fullness::of(room.quota, room.bytes) > Fullness::HasRoom {
-        out += " Files wait, but for spaces that others with room ask for.";
+    if usage.is_full && !is_own {
+        out += "\nThe subscription is full: new spaces are not accepted.";
     }
-    for space in &room.spaces {
-        let _ = write!(out, "\n  {}", passed(space));
+    if Fullness::of(usage.quota, usage.bytes) > Fullness::HasRoom {
+        out +=
+            "\nFile uploads are paused, except in spaces that another subscription has quota for.";
+    }
+    for space in &usage.spaces {
+        let _ = write!(out, "\n  {}", space_line(space));
     }
     out
 }
 
-fn passed(space: &SpaceUsageView) -> String {
-    let standing = match space.standing {
-        QuotaState::Carried => "carried",
-        QuotaState::Frozen => "frozen: the subscription takes far more than it may",
-        QuotaState::WaitsForBytes => "waits: the subscription takes all it may",
-        QuotaState::WaitsForPlace => "waits: the subscription has as many spaces as it may",
+fn space_line(space: &SpaceUsageView) -> String {
+    let state = match space.state {
+        QuotaState::Hosted => "hosted",
+        QuotaState::Frozen => "frozen: usage is far above the quota",
+        QuotaState::QuotaReached => "waiting: the storage quota is used up",
+        QuotaState::SpaceLimitReached => "waiting: the limit on spaces is reached",
     };
-    format!("{}  {}  {standing}", space.space, HumanBytes(space.bytes))
+    format!("{}  {}  {state}", space.space, HumanBytes(space.bytes))
 }
 
 impl Told for SpaceView {
     fn told(&self) -> String {
-        let mut out = match self.is_held {
-            true => format!("{}  held", self.space),
-            false => format!("{}  not held", self.space),
+        let mut out = match self.is_hosted {
+            true => format!("{}  hosted", self.space),
+            false => format!("{}  not hosted", self.space),
         };
         if self.is_suspended {
-            out += "\n  The operator suspended it.";
+            out += "\n  Suspended by the operator.";
         }
-        if self.by_operator {
-            out += "\n  The operator has it held.";
+        if self.added_by_operator {
+            out += "\n  Added by the operator.";
         }
-        for asking in &self.asked {
-            let why = match asking.is_carry_space {
-                true => "has it attached as its carry space",
-                false if is_own(&asking.subscription) => "pays for it, and has its pass",
-                false => "has a pass that names it",
+        for reference in &self.references {
+            let relation = match reference.is_carry_space {
+                true => "Carry space of subscription",
+                false if is_own(&reference.subscription) => "Paid for by its own subscription",
+                false => "Named by a pass of subscription",
             };
-            let waits = if asking.waits { ", and no room" } else { "" };
-            let _ = write!(out, "\n  {} {why}{waits}.", asking.subscription);
+            let waiting = match reference.is_waiting_for_quota {
+                true => " (waiting for quota)",
+                false => "",
+            };
+            let _ = write!(out, "\n  {relation} {}{waiting}.", reference.subscription);
         }
-        if !self.by_operator && self.asked.is_empty() {
-            out += "\n  Nobody asks for it.";
+        if !self.added_by_operator && self.references.is_empty() {
+            out += "\n  No subscription references it.";
         }
         if self.is_frozen {
-            out += "\n  It is frozen: it takes in nothing but its own records.";
+            out += "\n  Frozen: it accepts only `sys.*` records.";
         }
-        if self.do_files_wait {
-            out += "\n  Its files wait: nobody who asks for it has room.";
+        if self.files_paused {
+            out += "\n  File uploads are paused: every referencing subscription is at its quota.";
         }
         if let Some(at) = self.delete_at {
-            let _ = write!(
-                out,
-                "\n  What is stored of it is deleted from {} on.",
-                time(at)
-            );
+            let _ = write!(out, "\n  Its data will be deleted after {}.", time(at));
         }
         out
     }
@@ -161,30 +161,30 @@ impl Told for SuspendedView {
 impl Told for SweepReport {
     fn told(&self) -> String {
         if !self.ran {
-            return "Nothing was swept: not all is read back from the bucket yet, or the clocks of \
-                    the host and its database differ by more than a minute."
+            return "Sweep skipped: a restore or unprocessed passes are pending, or the host and \
+                 database clocks differ by more than a minute."
                 .to_owned();
         }
         format!(
-            "Subscriptions forgotten: {}; kept without their carry space: {}. Spaces that nobody \
-             asked for since a restore: {}.",
-            self.forgotten, self.detached, self.unexplained
+            "Subscriptions deleted: {}\nSubscriptions detached: {}\nUnreferenced restored \
+             spaces released: {}",
+            self.deleted_subscriptions, self.detached_subscriptions, self.released_spaces
         )
     }
 }
 
 impl Told for AuditView {
     fn told(&self) -> String {
-        let mut out = format!("{}  {}", time(self.at), self.call);
-        for part in [&self.about, &self.detail].into_iter().flatten() {
+        let mut out = format!("{}  {}", time(self.started_at), self.operation);
+        for part in [&self.target, &self.detail].into_iter().flatten() {
             let _ = write!(out, " {part}");
         }
         match (&self.error, self.ended_at) {
             (Some(error), _) => {
-                let _ = write!(out, "  not done: {error}");
+                let _ = write!(out, "  failed: {error}");
             }
-            (None, Some(_)) => out += "  done",
-            (None, None) => out += "  not ended",
+            (None, Some(_)) => out += "  ok",
+            (None, None) => out += "  unfinished",
         }
         out
     }

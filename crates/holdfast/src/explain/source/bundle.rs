@@ -44,8 +44,8 @@ pub enum BundleError {
     },
     /// A file that was named is no segment.
     #[error(
-        "{}: expected a segment of at most {MAX_SEGMENT_BYTES} bytes, named <counter>-<hash>.seg \
-         by the hash of its bytes",
+        "{}: not a valid segment: expected at most {MAX_SEGMENT_BYTES} bytes and a name \
+         <counter>-<hash>.seg that matches the content",
         .0.display()
     )]
     NoSegment(PathBuf),

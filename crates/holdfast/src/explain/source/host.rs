@@ -45,13 +45,13 @@ pub enum HostError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The space isn't held.
-    #[error("the space is not held here")]
+    #[error("the space is not hosted here")]
     NotHeld,
     /// What is stored isn't what a host stores.
-    #[error("what is stored of the space does not read as JSON: {0}")]
+    #[error("a stored version or the constitution is not valid JSON: {0}; run `holdfast verify`")]
     NoJson(#[from] json::ReadError),
     /// The constitution that is stored is none.
-    #[error("the constitution that is stored is none: {0}")]
+    #[error("the stored constitution is invalid: {0}; run `holdfast verify`")]
     Constitution(#[from] ConstitutionError),
 }
 

@@ -109,12 +109,12 @@ async fn a_folder_of_segments_is_explained_like_a_host() {
     let record = told.get("record").and_then(Value::as_object).unwrap();
     assert_eq!(
         record.get("body"),
-        Some(&"read".into()),
+        Some(&"readable".into()),
         "the whole copy is taken"
     );
     let (text, _) = files.explain(&[&bundle, "--id", &id]).await.unwrap();
     assert!(
-        text.contains("withdrawn (access-taken), by 03 §5.1.4"),
+        text.contains("withdrawn (access-removed), by 03 §5.1.4"),
         "{text}"
     );
     assert!(text.contains(&files.removal.to_string()), "{text}");
@@ -130,9 +130,9 @@ async fn segments_their_names_do_not_vouch_for_are_passed_over_in_folders_and_re
     std::fs::write(&path, b"{\"v\":8,\"versions\":[]}").unwrap();
     std::fs::write(files.folder.path().join("bundle/notes.txt"), b"no segment").unwrap();
     let (_, note) = files.explain(&[&files.bundle()]).await.unwrap();
-    assert!(note.unwrap().starts_with("1 segments were passed over"));
+    assert!(note.unwrap().starts_with("skipped 1 segment:"));
     let error = files.explain(&[path.to_str().unwrap()]).await.unwrap_err();
-    assert!(error.to_string().contains("expected a segment"), "{error}");
+    assert!(error.to_string().contains("not a valid segment"), "{error}");
 }
 
 #[tokio::test]
@@ -141,12 +141,9 @@ async fn what_is_not_there_is_an_error_that_says_what_was_expected() {
     let bundle = files.bundle();
     let unknown = ContentId::of(b"unknown").to_string();
     for (arguments, expected) in [
-        (
-            &[&*bundle, "--id", &unknown][..],
-            "no version of this space",
-        ),
+        (&[&*bundle, "--id", &unknown][..], "no version with this id"),
         (&[&*bundle, "--id", "x"], "--id"),
-        (&[], "expected segment files"),
+        (&[], "needs segment files"),
         (&["/nowhere/000001-10773071eecc244b.seg"], "/nowhere"),
     ] {
         let error = files.explain(arguments).await.unwrap_err();
@@ -163,7 +160,10 @@ async fn what_is_not_there_is_an_error_that_says_what_was_expected() {
         (&[][..], "--space"),
         (&["--space", "x"], "--space"),
         (&["--space", &unknown, "--data", &nowhere], "data folder"),
-        (&["--constitution", &nowhere, &bundle], "can't be read"),
+        (
+            &["--constitution", &nowhere, &bundle],
+            "cannot read the space file",
+        ),
     ] {
         let error = explain(arguments).await.unwrap_err();
         assert!(format!("{error:#}").contains(expected), "{error:#}");

@@ -27,7 +27,7 @@ fn one_that_counts_is_told_with_what_its_author_was_and_what_it_strikes() {
     let facts = change(&told);
     assert_eq!(facts.kind, "remove");
     assert_eq!(facts.about, Object::from([("did", story.account(BOB))]));
-    let says = format!("It removes {}\n", story.account(BOB));
+    let says = format!("This change removes {}\n", story.account(BOB));
     assert!(told.as_text().contains(&says));
     assert!(facts.account_is_named && facts.author.as_ref().unwrap().is_founder);
     assert_eq!(ids(facts.strikes.iter().map(|it| &it.other)), [apart]);
@@ -80,7 +80,7 @@ fn reductions_that_strike_each_other_are_told_as_such() {
     let by = &change(&told).struck_by;
     assert_eq!(ids(by.iter().map(|it| &it.other)), [other]);
     assert!(by[0].is_mutual && !by[0].takes_effect);
-    assert!(told.as_text().contains("they strike each other"));
+    assert!(told.as_text().contains("mutual strike"));
 }
 
 #[test]
@@ -92,13 +92,13 @@ fn one_that_rests_on_something_struck_is_told_with_it_and_what_refuses_it_then()
     let carol = story.assign(BOB, &[bob], CAROL, "editor");
     let told = story.tell(carol);
     assert_ruled(&told, "struck", "03 §4.3.4", Some("not-granted"));
-    assert!(told.rule.contains("rests on a change that was struck"));
+    assert!(told.rule.contains("depends on a struck change"));
     let facts = change(&told);
     assert_eq!(ids(&facts.struck_of_seen), [bob]);
     assert_eq!(facts.author.as_ref().unwrap().roles[0].by, bob);
     let among_valid = facts.author_among_valid.as_ref().unwrap();
     assert!(!among_valid.is_founder && among_valid.roles.is_empty());
-    assert!(told.as_text().contains("no member"));
+    assert!(told.as_text().contains("not a member"));
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn one_whose_seen_is_not_held_waits_for_it() {
     let waits = &change(&told).waits_for;
     assert_eq!(ids(waits), [first]);
     assert_eq!(waits[0].status, "waiting");
-    assert_eq!(change(&story.tell(first)).waits_for[0].status, "not-held");
+    assert_eq!(change(&story.tell(first)).waits_for[0].status, "missing");
     assert!(change(&told).author.is_none() && change(&told).asked.is_none());
 }
 
@@ -168,7 +168,7 @@ fn an_account_the_history_does_not_name_is_told_as_such() {
     let told = story.tell(stranger);
     assert_ruled(&told, "refused", "03 §4.5", Some("target-is-founder"));
     assert!(!change(&told).account_is_named);
-    assert!(told.as_text().contains("names no such account"));
+    assert!(told.as_text().contains("does not name this account"));
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn the_overview_has_heads_members_counts_and_everything_not_applied() {
             assert!(words.contains(&id.to_string()), "{words}");
         }
     }
-    assert!(text.contains("The key is due for a change"), "{text}");
+    assert!(text.contains("Key rotation is due"), "{text}");
 }
 
 #[test]
@@ -319,46 +319,49 @@ fn every_kind_of_change_is_told_with_what_it_is_about() {
     let role = access::define_role(story.id(), &alice, &role, &mut randomness);
     let definition = value(r#"{"name":"app.note","version":1,"schema":{}}"#);
     let changes = [
-        (role.unwrap(), "It defines the role guest\n".to_owned()),
+        (
+            role.unwrap(),
+            "This change defines the role guest\n".to_owned(),
+        ),
         (
             access::assign(&bob, "mod"),
-            format!("It assigns the role mod to {bob}\n"),
+            format!("This change assigns the role mod to {bob}\n"),
         ),
         (
             access::unassign(&bob, "mod", Object::new()),
-            format!("It takes the role mod from {bob}\n"),
+            format!("This change removes the role mod from {bob}\n"),
         ),
         (
             access::invite(&bob, "mod", true),
-            format!("It opens the invite {bob} to the role mod\n"),
+            format!("This change opens the invite {bob} for the role mod\n"),
         ),
         (
             access::invite(&bob, "mod", false),
-            format!("It closes the invite {bob} to the role mod\n"),
+            format!("This change closes the invite {bob} for the role mod\n"),
         ),
         (
             access::revoke(&device, &alice, Object::new()),
-            format!("It revokes the key {device}\n"),
+            format!("This change revokes the key {device}\n"),
         ),
         (
             access::define_collection(definition.into_object().unwrap()),
-            "It defines the collection app.note\n".to_owned(),
+            "This change defines the collection app.note\n".to_owned(),
         ),
         (
             access::relays(&["wss://relay.example"]),
-            "It names the relays the members meet on\n".to_owned(),
+            "This change sets the space's relays\n".to_owned(),
         ),
         (
             access::keepers(&[(&bob, SECRET)], Some(2)),
-            "It names the nodes that keep the space whole\n".to_owned(),
+            "This change sets the space's keepers\n".to_owned(),
         ),
         (
             access::succeed(successor),
-            format!("It names the space {successor} a successor\n"),
+            format!("This change names the space {successor} as a successor\n"),
         ),
         (
             access::step_down(&alice.to_string(), Object::new()),
-            format!("It has {alice} step down as a founder\n"),
+            format!("This change ends the founder status of {alice}\n"),
         ),
     ];
     let mut seen = Vec::new();

@@ -139,7 +139,7 @@ fn one_of_an_account_removed_unseen_is_withdrawn_by_the_removal() {
     let id = story.write(BOB, &[bob], note());
     let removal = story.remove(ALICE, &[bob], BOB);
     let told = story.tell(id);
-    assert_ruled(&told, "withdrawn", "03 §5.1.4", Some("access-taken"));
+    assert_ruled(&told, "withdrawn", "03 §5.1.4", Some("access-removed"));
     assert_eq!(withdrawn_by(&told), removal);
     assert!(
         told.as_text()
@@ -200,7 +200,7 @@ fn a_later_version_in_a_final_collection_is_refused_withdrawn_or_not() {
         &story.tell(first),
         "withdrawn",
         "03 §5.1.4",
-        Some("access-taken"),
+        Some("access-removed"),
     );
 }
 
@@ -304,7 +304,7 @@ fn a_definition_nobody_here_can_read_gives_no_rules_and_says_so() {
         panic!("a sealed definition is in force and unread");
     };
     assert_eq!(event.id, defined);
-    assert!(told.as_text().contains("can't be read here"));
+    assert!(told.as_text().contains("the body is encrypted"));
 }
 
 #[test]
