@@ -33,7 +33,7 @@ fn log(folder: &Path) -> String {
 /// `holdfast load`, which succeeds only if every version is stored.
 fn load(host: &Served, flags: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
-    command.args(format!("load --seconds 1 --grace 120 {flags}").split(' '));
+    command.args(format!("load --duration 1s --grace 120s {flags}").split(' '));
     command.arg(format!(
         "--url=ws://{}/peer#{}",
         host.listening,
@@ -141,9 +141,9 @@ async fn clients_cannot_exhaust_descriptors() {
         r#"exec prlimit --nofile=64:256 "$0" serve --data . "$@""#,
     );
     let flags = [
-        "--limits-hello-seconds=600",
-        "--limits-header-seconds=600",
-        "--limits-ping-seconds=600",
+        "--limits-handshake-timeout=600s",
+        "--limits-header-timeout=600s",
+        "--limits-ping-interval=600s",
     ];
     let host = Process::spawn(serve, data, &flags).serves();
     assert!(log(data).contains("256 open file descriptors; `limits.sockets` is 103 "));
@@ -282,7 +282,7 @@ async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits() {
     output_of(
         &mut load(
             &host,
-            "--bulk-rate 800 --batch 10 --bytes 50000 --connections 4",
+            "--bulk-rate 800 --batch 10 --body-size 50000 --connections 4",
         ),
         true,
     );

@@ -313,7 +313,7 @@ async fn the_largest_file_travels_through_a_host() {
     }
     // Read as fast as it comes.
     let flags = [
-        "--limits-read-bytes-per-second=4000000000",
+        "--limits-read-bytes-per-second=4GB",
         "--limits-read-messages-per-second=1000000",
     ];
     let mut adding = Adding::start(&flags).await;

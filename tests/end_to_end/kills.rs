@@ -29,7 +29,7 @@ pub fn kills() -> usize {
 
 /// The binary, serving a folder.
 fn serve(folder: &Path) -> Served {
-    Served::start(folder, &["--bucket-flush-after-seconds", "1"])
+    Served::start(folder, &["--bucket-flush-interval", "1s"])
 }
 
 /// Has the host of a folder, which does not run, hold a space.
@@ -168,7 +168,7 @@ async fn a_kill_has_no_more_of_a_file_fetched_again_than_a_part() {
     while !is_kept {
         let mut host = Some(Served::start(
             folder.path(),
-            &["--limits-read-bytes-per-second", "1000000000"],
+            &["--limits-read-bytes-per-second", "1GB"],
         ));
         let url = host.as_ref().unwrap().url.clone();
         let options = Options::default();

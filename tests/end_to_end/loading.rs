@@ -73,7 +73,7 @@ async fn a_refused_account_follows_the_remedy_and_reads_every_version_back() {
     let host = Served::start(folder.path(), &["--hosting-enabled=true"]);
     let url = host.url.address();
     let flags = format!(
-        "--rate 60 --bulk-rate 100 --batch 30 --seconds 2 --spaces 3 --grace 60 --account {}",
+        "--rate 60 --bulk-rate 100 --batch 30 --duration 2s --spaces 3 --grace 60s --account {}",
         folder.path().join("account").display()
     );
     let refusal = output_of(&mut command(url, &flags), false);
@@ -95,12 +95,12 @@ async fn a_refused_account_follows_the_remedy_and_reads_every_version_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unacknowledged_versions_are_resent_and_a_lost_one_fails_the_run() {
-    let mut cluster = Cluster::new(BINARY, &["--lease-seconds=60"]);
+    let mut cluster = Cluster::new(BINARY, &["--lease-ttl=60s"]);
     let [first, second, worker] =
         [Role::Front, Role::Front, Role::Worker].map(|it| cluster.define(it));
     cluster.start_all(&[first, second, worker]).await;
     let flags = format!(
-        "--url {} --rate 10 --seconds 120 --connections 1",
+        "--url {} --rate 10 --duration 120s --connections 1",
         cluster[second].url_text()
     );
     let mut load = Load::start(&cluster[first].url_text(), &flags);
@@ -125,7 +125,7 @@ async fn unacknowledged_versions_are_resent_and_a_lost_one_fails_the_run() {
 async fn a_dead_host_fails_the_run_and_every_version_is_accounted_for() {
     let folder = tempfile::tempdir().unwrap();
     let host = Served::start(folder.path(), &[]);
-    let mut load = Load::start(host.url.address(), "--rate 10 --seconds 120 --grace 0");
+    let mut load = Load::start(host.url.address(), "--rate 10 --duration 120s --grace 0s");
     load.until_over("stored", 0).await;
     host.stand_still();
     load.until_over("unacknowledged", 5).await;

@@ -147,11 +147,7 @@ async fn pausing_from_another_data_folder_reaches_the_running_host() {
     let [own, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let url = own.path().join("url");
     std::fs::write(&url, server.url()).unwrap();
-    let flags = [
-        "--lease-seconds=5",
-        "--store-url-file",
-        url.to_str().unwrap(),
-    ];
+    let flags = ["--lease-ttl=5s", "--store-url-file", url.to_str().unwrap()];
     let host = crate::served::Served::start(own.path(), &flags);
     let output = holdfast(other.path(), &server, &["bucket", "pause"]).await;
     assert!(output.status.success(), "{}", said(&output));

@@ -32,17 +32,12 @@ async fn serve_and_migrate_wait_for_a_database_that_is_down_and_then_read_only()
         command.args(["--store-url", &url]);
         command
     };
-    assert!(
-        !command("migrate --wait-seconds 1")
-            .status()
-            .unwrap()
-            .success()
-    );
+    assert!(!command("migrate --wait 1s").status().unwrap().success());
     let terminated = Process::start(folder.path(), &["--store-url", &url]);
     eventually!(terminated.logged().contains(DOWN));
     assert!(terminated.stop());
 
-    let mut migrate = command("migrate --wait-seconds 60")
+    let mut migrate = command("migrate --wait 60s")
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
@@ -81,7 +76,7 @@ async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic() {
     server.run_sql(
         "ALTER TABLE spaces SET TABLESPACE small; ALTER TABLE host_facts SET TABLESPACE small",
     );
-    let flags = ["--store-url", &server.url(), "--lease-seconds", "5"];
+    let flags = ["--store-url", &server.url(), "--lease-ttl", "5s"];
     let mut kit = Kit::start_with(&flags).await;
     let metrics = kit.host().metrics_listening();
     server.fill_small_disk();

@@ -82,7 +82,7 @@ async fn a_space_not_held_one_not_proven_and_a_bad_signature_are_refused_alike()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_no_hello_or_comes_too_late_or_too_big_has_its_own_code() {
-    let mut kit = Kit::start_with(&["--limits-hello-seconds", "1"]).await;
+    let mut kit = Kit::start_with(&["--limits-handshake-timeout", "1s"]).await;
     let (_, space) = found(Visibility::Public);
     kit.carry(&space).await;
     let address = kit.host().listening();

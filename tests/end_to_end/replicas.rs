@@ -72,11 +72,11 @@ impl Site {
             format!("--store-url={}", self.server.url()),
             format!("--bucket-folder={}", path("bucket")),
             format!("--host-key={}", path("host.key")),
-            format!("--lease-seconds={lease_seconds}"),
+            format!("--lease-ttl={lease_seconds}s"),
             format!("--log-filter={HEARD}"),
             "--hosting-enabled=true".to_owned(),
             // Tests poll by dialling.
-            "--limits-new-per-address-per-second=1000".to_owned(),
+            "--limits-new-sockets-per-second=1000".to_owned(),
         ];
         let flags = flags.each_ref().map(String::as_str);
         Process::start(&self.folder.path().join(name), &flags)

@@ -305,7 +305,7 @@ async fn readiness_and_diagnostics_follow_the_role() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_recovers_from_a_rollback_and_mistakes_no_handover_for_one() {
-    let mut cluster = Cluster::new(BINARY, &["--bucket-flush-after-seconds=1"]);
+    let mut cluster = Cluster::new(BINARY, &["--bucket-flush-interval=1s"]);
     let nodes =
         [Role::Front, Role::All, Role::Worker, Role::Worker].map(|role| cluster.define(role));
     cluster.start_all(&nodes).await;

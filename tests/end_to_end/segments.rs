@@ -146,7 +146,7 @@ async fn everything_gets_to(bucket: &Path, mut kit: Kit) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_written_gets_to_the_bucket_by_age() {
-    let mut kit = Kit::start_with(&["--bucket-flush-after-seconds", "1"]).await;
+    let mut kit = Kit::start_with(&["--bucket-flush-interval", "1s"]).await;
     let (account, space) = found(Visibility::Public);
     kit.carry(&space).await;
     let mut device = kit.device(&account, &space, false);

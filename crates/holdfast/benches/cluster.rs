@@ -102,12 +102,12 @@ async fn main() -> ExitCode {
 
 /// Returns a balanced cluster, its front-ends and its workers.
 async fn start(workers: usize) -> (Cluster, [NodeId; 2], Vec<NodeId>) {
-    let lease = format!("--lease-seconds={LEASE_SECONDS}");
+    let lease = format!("--lease-ttl={LEASE_SECONDS}s");
     // All devices share one address.
     let flags = [
         &lease,
         "--limits-sockets-per-address=100000",
-        "--sync-work-milliseconds-per-address=600000",
+        "--sync-cpu-per-address=10m",
     ];
     let mut cluster = Cluster::direct(env!("CARGO_BIN_EXE_holdfast"), &flags);
     let fronts = [Role::Front; 2].map(|role| cluster.define(role));
@@ -130,7 +130,7 @@ impl Load {
         let [first, second] = fronts.map(|id| cluster[id].url_text());
         let seconds = WARM_UP_SECONDS + seconds;
         let arguments = format!(
-            "load --json --url {first} --url {second} --spaces {SPACES} --connections 2 --rate {rate} --seconds {seconds}"
+            "load --json --url {first} --url {second} --spaces {SPACES} --connections 2 --rate {rate} --duration {seconds}s"
         );
         let mut command = cluster.command(fronts[0], &arguments);
         let mut process = command.stdout(Stdio::piped()).spawn().unwrap();

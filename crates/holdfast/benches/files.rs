@@ -95,7 +95,7 @@ fn start(folder: &Path) -> Served {
     // A device uploads faster than a host would read from one.
     let flags = [
         "--metrics-listen=127.0.0.1:0",
-        "--limits-read-bytes-per-second=4000000000",
+        "--limits-read-bytes-per-second=4GB",
         "--limits-read-messages-per-second=1000000",
     ];
     serve(folder, &flags)

@@ -202,7 +202,7 @@ fn serve_accounts(folder: &Path) -> Served {
         "--hosting-free=true",
         "--hosting-requests-per-minute=1000000",
         "--hosting-failures-per-minute=1000000",
-        "--limits-read-bytes-per-second=100000000",
+        "--limits-read-bytes-per-second=100MB",
         "--metrics-listen=127.0.0.1:0",
     ];
     serve(folder, &flags)
@@ -278,9 +278,9 @@ async fn status() {
 async fn load_at(url: &str, rate: u32, seconds: u32) -> f64 {
     let mut command = load_command(url);
     command
-        .args(["--grace", "60", "--connections", "1", "--rate", "0"])
+        .args(["--grace", "60s", "--connections", "1", "--rate", "0"])
         .args(["--bulk-rate", &rate.to_string()])
-        .args(["--seconds", &seconds.to_string()]);
+        .args(["--duration", &format!("{seconds}s")]);
     let output = tokio::task::spawn_blocking(move || command.output().unwrap());
     let output = output.await.unwrap();
     let text = String::from_utf8(output.stdout).unwrap();

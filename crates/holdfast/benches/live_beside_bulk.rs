@@ -33,7 +33,7 @@ async fn main() {
     let flags = [
         ["--store-url", &url],
         ["--metrics-listen", "127.0.0.1:0"],
-        ["--limits-read-bytes-per-second", "100000000"],
+        ["--limits-read-bytes-per-second", "100MB"],
     ];
     let host = serve(folder.path(), flags.as_flattened());
 
@@ -62,11 +62,11 @@ async fn main() {
 /// What a run comes to.
 fn load(host: &Served, live: u32, bulk: u32, seconds: u32) -> Value {
     let output = load_command(&host.url)
-        .args(["--grace", "120"])
+        .args(["--grace", "120s"])
         .args(["--connections", "1"])
         .args(["--rate", &live.to_string()])
         .args(["--bulk-rate", &bulk.to_string()])
-        .args(["--seconds", &seconds.to_string()])
+        .args(["--duration", &format!("{seconds}s")])
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout);

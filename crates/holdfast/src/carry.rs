@@ -4,7 +4,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use hyper::Method;
@@ -203,7 +202,7 @@ pub(crate) async fn take_lease(
     shard: Shard,
     holder: Holder,
 ) -> Result<Lease> {
-    let lasts = Duration::from_secs(config.lease_seconds.into());
+    let lasts = config.lease_ttl;
     // One that was killed left its lease behind, which runs out; one that runs renews it.
     for _ in 0..2 {
         let taken = database.store().take_lease(shard, holder, lasts).await?;

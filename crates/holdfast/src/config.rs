@@ -1,35 +1,39 @@
-//! Configuration: a file, the environment and flags, the later ones stronger.
+//! Settings from a TOML file, environment variables and flags, in rising order of precedence.
 //!
-//! A setting has one name, its key: `bucket.flush-after-seconds` is that key of
-//! the TOML file's `[bucket]` table, the variable `HOLDFAST_BUCKET_FLUSH_AFTER_SECONDS`
-//! and the flag `--bucket-flush-after-seconds`. What it means, its unit and its
-//! default are said once, on its field of [`Config`] and what that holds.
+//! The key `bucket.flush-interval` is `flush-interval` in the file's `[bucket]` table, the variable
+//! `HOLDFAST_BUCKET_FLUSH_INTERVAL` and the flag `--bucket-flush-interval`. Each setting is defined
+//! once, as a clap argument whose id is its key, and its value parser validates all three sources.
+//!
+//! To add a table, flatten a struct into [`Config`] and give its prefix a heading in `help.rs`.
 
 mod bucket;
 mod check;
 mod cluster;
+mod components;
 mod environment;
 mod error;
 mod file;
 mod files;
-mod hidden;
+mod help;
 mod hosting;
 mod keys;
 mod limits;
 mod load;
-mod parts;
 mod resources;
+mod secret;
 mod settings;
 mod store;
 mod sync;
+pub mod units;
 
 pub use bucket::{BucketAddressing, BucketConfig, BucketConfigError};
 pub use cluster::{ClusterConfigError, LinkConfig, Role};
 pub use environment::Environment;
 pub use error::ConfigError;
 pub use files::FilesConfig;
-pub use hidden::Hidden;
+pub use help::{hide_settings, list_settings};
 pub use hosting::{HostingConfig, HostingConfigError};
+pub use keys::nearest_flag;
 pub use limits::LimitsConfig;
 pub use load::{ConfigArgs, Loaded, Source};
 pub use resources::{LimitReport, Resources, TooFewDescriptors, raise_descriptor_limit};

@@ -17,14 +17,14 @@ use crate::open_bucket::BesideHost;
 /// Read and write for the owner, nothing for anyone else.
 const FILE_MODE: u32 = 0o600;
 
-/// Which spaces, and where to.
+/// Arguments of `holdfast export`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct ExportArgs {
-    /// Ids of spaces held here. The host may run
+    /// Ids of the hosted spaces to export
     #[arg(value_name = "SPACE", required = true)]
     pub spaces: Vec<String>,
 
-    /// File to write, which must not be there yet; `-` is standard output
+    /// Archive to create, which must not exist, or `-` for standard output
     #[arg(long, value_name = "FILE")]
     pub to: PathBuf,
 

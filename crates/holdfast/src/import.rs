@@ -22,7 +22,7 @@ use crate::open_bucket::{BesideHost, open_bucket};
 /// The arguments of `holdfast import`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct ImportArgs {
-    /// File that `holdfast export` wrote
+    /// Archive created by `holdfast export`
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
 

@@ -1,18 +1,16 @@
-//! The binary: its commands.
+//! The `holdfast` binary: runs the selected command and prints its result.
 
+mod cli;
 mod serve;
 mod try_out;
 
 use std::io::Write;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
-use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, FromArgMatches};
 use holdfast::admin::{self, CarriedView};
-use holdfast::config::{
-    Config, ConfigArgs, Environment, Loaded, Resources, raise_descriptor_limit,
-};
+use holdfast::config::{Config, Environment, Loaded, Resources, raise_descriptor_limit};
 use holdfast::plural::count;
 use holdfast::{
     bucket_check, bucket_pause, carry, database, doctor, explain, export, host_key, import, load,
@@ -20,161 +18,14 @@ use holdfast::{
 };
 use tokio::signal::unix::{SignalKind, signal};
 
-/// A hosting server for Minca: a blind keeper that is always online.
-#[derive(Parser)]
-#[command(name = "holdfast", version, about)]
-struct Cli {
-    #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Subcommand)]
-enum Command {
-    /// Run the host until it is told to stop (SIGTERM, or Ctrl-C)
-    Serve(serve::ServeArgs),
-    /// Check the configuration, key, database, bucket, clock and process limits that `serve` would use
-    Doctor(ConfigArgs),
-    /// Which spaces the host holds
-    Carry(CarryArgs),
-    /// Subscriptions, whom you shut out, and what was asked of the host
-    Admin(admin::commands::AdminArgs),
-    /// The configuration
-    Config(ConfigCommandArgs),
-    /// The bucket
-    Bucket(BucketArgs),
-    /// Print the host's DID, which devices pin
-    Key(KeyArgs),
-    /// Print the bearer token of the admin API
-    AdminToken(ConfigArgs),
-    /// Bring the schema of the Postgres database that `store.url` names up to date
-    Migrate(MigrateArgs),
-    /// Have the database know the spaces that the bucket has; the host reads them back
-    Restore(RestoreArgs),
-    /// Write spaces into a file, to take them elsewhere, with the host running or not
-    Export(export::ExportArgs),
-    /// Have the host hold the spaces of a file that `export` wrote, with all that is in it
-    Import(import::ImportArgs),
-    /// Prove that what is stored is whole, and that the bucket has it
-    Verify(verify::VerifyArgs),
-    /// Play a member's device: found a space, write, sync with a host
-    Member(member::commands::MemberArgs),
-    /// Say why a version or an access change of a space counts, or doesn't
-    Explain(explain::ExplainArgs),
-    /// Replay an access history written down as a case, and print what it comes to
-    Replay(replay::ReplayArgs),
-    /// See it work: two devices meet through a host
-    Try(try_out::TryArgs),
-    /// Write to a host at a steady rate, measure latency, and read everything back
-    Load(load::LoadArgs),
-}
-
-#[derive(Args)]
-struct KeyArgs {
-    /// Create the host key file if it does not exist, for example to store it in a Secret
-    #[arg(long)]
-    create: bool,
-    #[command(flatten)]
-    config: ConfigArgs,
-}
-
-#[derive(Args)]
-struct RestoreArgs {
-    /// Restore every space, even if no difference from the bucket is found
-    #[arg(long)]
-    all: bool,
-    #[command(flatten)]
-    config: ConfigArgs,
-}
-
-#[derive(Args)]
-struct MigrateArgs {
-    /// Shards to divide an empty database into, for good: 1 to 1024 [default: 64]
-    #[arg(
-        long,
-        value_name = "SHARDS",
-        value_parser = clap::value_parser!(u32).range(1..=1024)
-    )]
-    shards: Option<u32>,
-    /// Seconds to wait for a database that is not up yet
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
-    wait_seconds: u64,
-    #[command(flatten)]
-    config: ConfigArgs,
-}
-
-#[derive(Args)]
-struct CarryArgs {
-    #[command(subcommand)]
-    command: CarryCommand,
-}
-
-#[derive(Subcommand)]
-enum CarryCommand {
-    /// Hold a space from now on
-    Add {
-        /// File with the space: its constitution with its id, as JSON
-        file: PathBuf,
-        /// Read key to let readers in on, where it is a later one than the constitution's
-        #[arg(long, value_name = "DID")]
-        read_key: Option<String>,
-        #[command(flatten)]
-        config: ConfigArgs,
-    },
-    /// List the spaces held
-    List(ConfigArgs),
-    /// Hold a space no longer; what is stored of it stays, unless told otherwise
-    Remove {
-        /// The space's id
-        space: String,
-        /// Delete what is stored of it too, in the database and in the bucket
-        #[arg(long)]
-        delete: bool,
-        #[command(flatten)]
-        config: ConfigArgs,
-    },
-}
-
-#[derive(Args)]
-struct ConfigCommandArgs {
-    #[command(subcommand)]
-    command: ConfigCommand,
-}
-
-#[derive(Subcommand)]
-enum ConfigCommand {
-    /// Print what is in force, and where each value comes from
-    Check(ConfigArgs),
-}
-
-#[derive(Args)]
-struct BucketArgs {
-    #[command(subcommand)]
-    command: BucketCommand,
-}
-
-#[derive(Subcommand)]
-enum BucketCommand {
-    /// Try out whether the bucket does what a host relies on, with a host running or not
-    Check {
-        /// Print one JSON object a line, for programs
-        #[arg(long)]
-        json: bool,
-        #[command(flatten)]
-        config: ConfigArgs,
-    },
-    /// Have the host rewrite, delete and prove nothing in the bucket until `resume`, started again
-    /// or not; what is new is written all the same
-    Pause(ConfigArgs),
-    /// Have the host go on with all of that
-    Resume(ConfigArgs),
-}
+use cli::{BucketCommand, CarryCommand, Cli, Command, ConfigCommand, MigrateArgs};
 
 fn main() -> ExitCode {
-    let matches = Cli::command().get_matches();
+    let matches = cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     match run(&matches) {
         Ok(code) => code,
         Err(error) => {
-            // The last word of a command that failed; there is nowhere to say that this failed.
+            // A failure to write to standard error cannot be reported.
             let _ = writeln!(
                 std::io::stderr(),
                 "holdfast: {}",
@@ -200,19 +51,17 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             runtime.shutdown_background();
             Ok(ExitCode::from(u8::from(!is_healthy?)))
         }
-        Command::Carry(carry) => runtime.block_on(carry_command(carry.command, innermost)),
+        Command::Carry(command) => runtime.block_on(carry_command(command, innermost)),
         Command::Admin(args) => {
             let config = settings(innermost)?.config;
             runtime.block_on(admin::commands::run(&args, &config, &mut std::io::stdout()))?;
             Ok(ExitCode::SUCCESS)
         }
-        Command::Config(ConfigCommandArgs {
-            command: ConfigCommand::Check(_),
-        }) => {
+        Command::Config(ConfigCommand::Check(_)) => {
             say(&settings(innermost)?.describe())?;
             Ok(ExitCode::SUCCESS)
         }
-        Command::Bucket(BucketArgs { command }) => {
+        Command::Bucket(command) => {
             let config = settings(innermost)?.config;
             runtime.block_on(bucket_command(command, &config))
         }
@@ -273,7 +122,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
     }
 }
 
-/// The matches of the command that was asked for, which hold the settings' flags.
+/// The matches of the selected subcommand, which contain the settings' flags.
 fn innermost(mut matches: &ArgMatches) -> &ArgMatches {
     while let Some((_, inner)) = matches.subcommand() {
         matches = inner;
@@ -387,7 +236,7 @@ async fn import_command(args: &import::ImportArgs, loaded: &Loaded) -> Result<Ex
 async fn migrate(loaded: &Loaded, args: &MigrateArgs) -> Result<ExitCode> {
     let migrated = database::wait_for(
         || database::bring_up_to_date(&loaded.config, args.shards),
-        std::time::Duration::from_secs(args.wait_seconds),
+        args.wait,
         |cause| {
             drop(writeln!(
                 std::io::stderr(),

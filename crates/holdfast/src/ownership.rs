@@ -181,7 +181,7 @@ pub(crate) async fn claim(
     purpose: Purpose,
 ) -> Result<(SigningKey, Made), HostError> {
     let (store, holder) = (database.store(), Holder(random()?));
-    let ttl = Duration::from_secs(config.lease_seconds.into());
+    let ttl = config.lease_ttl;
     // The first shard's lease serializes first starts, so that one key and one bucket win.
     while database.is_shared() && store.host_fact(HOST_DID_FACT).await?.is_none() {
         if let TakeLease::Taken(lease) = store.take_lease(Shard(0), holder, ttl).await? {

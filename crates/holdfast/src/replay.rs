@@ -14,19 +14,19 @@ use crate::pretty_json::{compact, pretty};
 /// few times as much memory.
 const MOST_BYTES: u64 = 64 << 20;
 
-/// Where a case comes from, and what is wanted of it.
+/// Arguments of `holdfast replay`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct ReplayArgs {
-    /// File with the case, in the format of tests/vectors/access; `-` is standard input
+    /// Test case in the format of tests/vectors/access.json, or `-` for standard input
     #[arg(value_name = "CASE")]
     pub case: PathBuf,
 
-    /// Print on one line
+    /// Print the JSON on one line
     #[arg(long)]
     pub compact: bool,
 
-    /// Print nothing, but where the replay comes to something else than the case's own
-    /// `expect`; fails if it does. What only informs (`why`, `by`, `rests`) isn't compared
+    /// Print only the differences from the case's `expect`, and fail if there are any. The
+    /// informational fields `why`, `by` and `rests` are not compared
     #[arg(long, conflicts_with = "compact")]
     pub check: bool,
 }

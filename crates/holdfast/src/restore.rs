@@ -78,7 +78,7 @@ pub(crate) async fn ensure_no_workers(database: &Database) -> Result<()> {
     if database.has_workers().await? {
         bail!(
             "workers are running on this database, so nothing was changed: stop them and retry. \
-             A killed worker counts as running until `lease-seconds` have passed"
+             A killed worker counts as running until `lease-ttl` has passed"
         );
     }
     Ok(())
@@ -106,7 +106,7 @@ pub(crate) async fn recover(
             continue;
         }
         // The first shard's lease elects the process that recovers.
-        let first = store.take_lease(Shard(0), holder, lease_ttl(config));
+        let first = store.take_lease(Shard(0), holder, config.lease_ttl);
         let TakeLease::Taken(first) = first.await? else {
             tokio::time::sleep(POLL_INTERVAL).await;
             continue;
@@ -141,10 +141,6 @@ pub(crate) async fn merge(
     let merge = Merge::lock(config, database, bucket, first).await?;
     let scope = if all { Scope::All } else { Scope::Differing };
     merge.with_leases(Box::pin(merge.run(scope))).await
-}
-
-fn lease_ttl(config: &Config) -> Duration {
-    Duration::from_secs(config.lease_seconds.into())
 }
 
 /// Renews the first shard's lease, and acquires or renews the others in one batch. Returns the
@@ -189,9 +185,9 @@ impl<'a> Merge<'a> {
         first: Lease,
     ) -> Result<Merge<'a>> {
         let store = &**database.store();
-        let deadline = Instant::now() + lease_ttl(config) + LOCK_TIMEOUT;
+        let deadline = Instant::now() + config.lease_ttl + LOCK_TIMEOUT;
         let leases = loop {
-            let leases = acquire_all(store, first, lease_ttl(config)).await?;
+            let leases = acquire_all(store, first, config.lease_ttl).await?;
             if leases.len() == store.shards() as usize {
                 break leases;
             }
@@ -222,7 +218,7 @@ impl<'a> Merge<'a> {
     }
 
     async fn renew_leases(&self) -> StoreError {
-        let ttl = lease_ttl(self.config);
+        let ttl = self.config.lease_ttl;
         loop {
             tokio::time::sleep(ttl / 3).await;
             match acquire_all(self.store, self.leases[0], ttl).await {

@@ -21,7 +21,7 @@ pub(crate) struct ServeArgs {
     config: ConfigArgs,
 }
 
-/// Runs the host until a signal, then stops it in order.
+/// Runs the host until a signal arrives, then shuts it down gracefully.
 pub(crate) async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCode> {
     let mut loaded = Loaded::load(matches, &Environment::of_process())?;
     telemetry::init(&loaded.config.log)?;
@@ -34,7 +34,7 @@ pub(crate) async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCo
     for variable in &loaded.unknown_variables {
         tracing::warn!(
             variable,
-            "a variable begins with HOLDFAST_ and is no setting"
+            "ignoring an environment variable that is not a setting"
         );
     }
     let mut terminate = signal(SignalKind::terminate())?;
@@ -53,7 +53,7 @@ pub(crate) async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCo
             failure = host.failure() => failure,
         };
         if let Failure::Fatal(why) = failure {
-            tracing::error!(why, "the host cannot continue");
+            tracing::error!(error = why, "the host cannot continue");
             break;
         }
         host = tokio::select! {
@@ -66,10 +66,12 @@ pub(crate) async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCo
     tracing::info!("stopping");
     let is_broken = host.broken().is_some();
     if !host.stop().await {
-        tracing::error!("stopped with versions that are in the database and not yet in the bucket");
+        tracing::error!(
+            "stopped before the final flush finished; unflushed versions remain in the database"
+        );
         return Ok(ExitCode::FAILURE);
     }
-    tracing::info!("stopped; everything is in the bucket or handed over");
+    tracing::info!("stopped; all versions are flushed or handed over to other workers");
     Ok(if is_broken {
         ExitCode::FAILURE
     } else {
@@ -81,7 +83,7 @@ pub(crate) async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCo
 fn banner(host: &Host, hosting: &HostingConfig) -> String {
     let mut text = String::new();
     if host.is_new() {
-        text += "A new host: its key was made just now. Keep a copy of the host key file.\n";
+        text += "Created a new host key. Back up the host key file.\n";
     }
     if host.has_front() {
         text += &format!("Serving on ws://{}/peer#{}\n", host.listening(), host.did());
@@ -105,7 +107,7 @@ fn hosting_notice(hosting: &HostingConfig, address: SocketAddr) -> String {
     if hosting.is_free_for_all() {
         format!("Hosting is free for apps on this machine. In the app, enter http://{address}")
     } else if hosting.enabled {
-        format!("Hosting is on. In the app, enter the https URL that leads to http://{address}")
+        format!("Hosting is on. In the app, enter the public https URL for http://{address}")
     } else {
         "Hosting is off, so apps cannot subscribe. Set `hosting.enabled` to turn it on.".to_owned()
     }

@@ -33,13 +33,12 @@ use minca_record::url::NodeUrl;
 /// by one, and a host takes 200 messages a second of one socket in the long run.
 const STEP: Duration = Duration::from_secs(8);
 
-/// What `try` takes.
+/// Arguments of `holdfast try`.
 #[derive(Args)]
 pub(crate) struct TryArgs {
-    /// Records the first device writes
+    /// Number of records that the first device writes
     #[arg(long, value_name = "COUNT", default_value_t = 200)]
     records: u16,
-    /// Where the running host is to be found
     #[command(flatten)]
     pub(crate) config: ConfigArgs,
 }

@@ -40,7 +40,7 @@ impl Load {
     /// Starts writing, with enough versions for `seconds`.
     pub async fn start(cluster: &Cluster, fronts: &[NodeId], seconds: u64) -> Load {
         let mut line =
-            format!("load --spaces {SPACES} --rate {RATE} --bytes 100 --seconds {seconds}");
+            format!("load --spaces {SPACES} --rate {RATE} --body-size 100 --duration {seconds}s");
         for &front in fronts {
             line += &format!(" --url {}", cluster[front].url_text());
         }

@@ -47,7 +47,7 @@ async fn random_faults_break_no_invariant() {
     let seed = variable("CHAOS_SEED", 1);
     let faults = variable("CHAOS_FAULTS", MIN_FAULTS).max(MIN_FAULTS);
     log(format_args!("CHAOS_SEED={seed} CHAOS_FAULTS={faults}"));
-    let mut cluster = Cluster::new(BINARY, &["--bucket-flush-after-seconds=20"]);
+    let mut cluster = Cluster::new(BINARY, &["--bucket-flush-interval=20s"]);
     let audit = Audit::install(&mut cluster);
     let (fronts, workers) = start(&mut cluster).await;
     let (rounds, mut tasks) = (watch::Sender::new(()), JoinSet::new());
@@ -139,7 +139,7 @@ async fn flush(cluster: &Cluster, node: NodeId) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_checker_fails_with_fencing_disabled() {
-    let mut cluster = Cluster::new(BINARY, &["--lease-seconds=120"]);
+    let mut cluster = Cluster::new(BINARY, &["--lease-ttl=120s"]);
     let audit = Audit::install(&mut cluster);
     let node = cluster.add(Role::All).await;
 
@@ -214,7 +214,7 @@ async fn write_during_takeover(cluster: &Cluster, node: NodeId, audit: &Audit) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_restart_refuses_no_handshake_and_loses_no_write() {
     // No lease can expire during the test, so every shard must be handed over.
-    let mut cluster = Cluster::new(BINARY, &["--lease-seconds=120"]);
+    let mut cluster = Cluster::new(BINARY, &["--lease-ttl=120s"]);
     let audit = Audit::install(&mut cluster);
     let (fronts, workers) = start(&mut cluster).await;
     let mut load = Load::start(&cluster, &fronts, 150).await;

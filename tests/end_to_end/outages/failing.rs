@@ -51,7 +51,7 @@ impl Failing {
         let flags = [
             "--store-url",
             &url,
-            "--lease-seconds=5",
+            "--lease-ttl=5s",
             "--store-connections=8",
         ];
         let mut kit = Kit::start_with(&flags).await;

@@ -142,7 +142,7 @@ async fn an_idle_device_is_disconnected_when_a_dump_is_restored_in_place() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backed_up_versions_and_spaces_are_recovered_without_a_device() {
-    let mut deployment = Deployment::start(&["--bucket-flush-after-seconds=1"]).await;
+    let mut deployment = Deployment::start(&["--bucket-flush-interval=1s"]).await;
     let mut first = deployment.add_space().await;
     deployment.server.base_backup();
     deployment.write(&mut first).await;
@@ -165,13 +165,13 @@ async fn backed_up_versions_and_spaces_are_recovered_without_a_device() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_process_survives_a_database_outage_and_takes_over() {
-    let mut deployment = Deployment::start(&["--lease-seconds=5"]).await;
+    let mut deployment = Deployment::start(&["--lease-ttl=5s"]).await;
     let (active, folder) = (deployment.folder.path(), tempfile::tempdir().unwrap());
     std::fs::copy(active.join("host.key"), folder.path().join("host.key")).unwrap();
     let url = format!("--store-url={}", deployment.server.url());
     let bucket = format!("--bucket-folder={}", active.join("bucket").display());
     let mut device = deployment.add_space().await;
-    let second = Served::start(folder.path(), &[&url, &bucket, "--lease-seconds=5"]);
+    let second = Served::start(folder.path(), &[&url, &bucket, "--lease-ttl=5s"]);
     deployment.server.crash();
     deployment.host.kill();
     deployment.host = second;

@@ -245,7 +245,7 @@ async fn an_unreadable_checkpoint_causes_one_recovery() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_is_backed_up_together_with_its_file() {
-    let mut host = Adding::start(&["--bucket-flush-after-seconds=300"]).await;
+    let mut host = Adding::start(&["--bucket-flush-interval=300s"]).await;
     host.add(&content(2_000)).await;
     eventually!(
         host.kit

@@ -3,13 +3,13 @@
 use http::HeaderMap;
 use http::header::{FORWARDED, HeaderName};
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use std::net::IpAddr;
 use std::str::FromStr;
 
 /// An IP address or CIDR range that proxies connect from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(into = "String")]
 pub struct ProxyRange(IpNet);
 
 /// Why a [`ProxyRange`] was rejected.
@@ -42,14 +42,6 @@ impl FromStr for ProxyRange {
             0 => Err(ProxyRangeError::Unrestricted),
             _ => Ok(Self(range)),
         }
-    }
-}
-
-impl TryFrom<String> for ProxyRange {
-    type Error = ProxyRangeError;
-
-    fn try_from(text: String) -> Result<Self, ProxyRangeError> {
-        text.parse()
     }
 }
 

@@ -78,7 +78,7 @@ pub(crate) fn serve_many_at(folder: &Path, metrics: &str) -> (Served, SocketAddr
         metrics,
         "--limits-sockets-per-address",
         "100000",
-        "--limits-new-per-address-burst",
+        "--limits-new-sockets-burst",
         "100000",
     ];
     let host = serve(folder, &many);

@@ -1,28 +1,31 @@
-//! Where spaces are backed up, and when: the table `[bucket]`.
+//! The table `[bucket]`: object storage and the backup schedule.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use bucket::RemoteBucket;
 use bucket::remote::{
     Access, AddressError, Addressing, BucketAddress, Endpoint, EndpointError, Secret, Vendor,
 };
-use serde::{Deserialize, Serialize};
+use bytesize::{KIB, MIB};
+use serde::Serialize;
 
-use super::hidden::Hidden;
+use super::secret::SecretString;
 use super::settings::Config;
+use super::units;
 
-/// Which bucket, how it is reached, and when it is written to.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+/// The bucket's location, credentials and flush policy.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct BucketConfig {
-    /// Folder that serves as the bucket [default: bucket in the data folder]
+    /// Local folder to use as the bucket [default: bucket in the data folder]
     #[arg(id = "bucket.folder", long = "bucket-folder", value_name = "FOLDER")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) folder: Option<PathBuf>,
 
-    /// Bucket at a vendor instead of the folder: s3://bucket/prefix for S3 and what speaks
-    /// its protocol, gs://bucket/prefix for Google's, az://container/prefix for Azure's
-    /// [default: none, so the folder]
+    /// Object storage for backups and files: s3://bucket/prefix (S3 or compatible),
+    /// gs://bucket/prefix (Google Cloud Storage) or az://container/prefix (Azure) [default:
+    /// `bucket.folder` is used]
     #[arg(
         id = "bucket.url",
         long = "bucket-url",
@@ -32,8 +35,8 @@ pub struct BucketConfig {
     )]
     pub(crate) url: String,
 
-    /// Server the bucket is at, as https://host:port, without the bucket [default: the
-    /// vendor's own]
+    /// URL of the object storage server without the bucket name, such as
+    /// https://s3.example.com:9000 [default: the provider's endpoint]
     #[arg(
         id = "bucket.endpoint",
         long = "bucket-endpoint",
@@ -43,7 +46,7 @@ pub struct BucketConfig {
     )]
     pub(crate) endpoint: String,
 
-    /// Region of a bucket of S3 [default: what AWS_REGION says, or us-east-1]
+    /// S3 region [default: AWS_REGION, or us-east-1]
     #[arg(
         id = "bucket.region",
         long = "bucket-region",
@@ -53,12 +56,18 @@ pub struct BucketConfig {
     )]
     pub(crate) region: String,
 
-    /// Where S3's protocol has the bucket's name: in the path, or before the server's name
-    #[arg(id = "bucket.addressing", long = "bucket-addressing", value_name = "WHERE", value_enum, default_value_t = BucketAddressing::Path)]
+    /// S3 addressing style
+    #[arg(
+        id = "bucket.addressing",
+        long = "bucket-addressing",
+        value_name = "STYLE",
+        default_value = "path",
+        value_enum
+    )]
     pub(crate) addressing: BucketAddressing,
 
-    /// File with certificates, in PEM, of authorities that may vouch for the server beside
-    /// the system's [default: none]
+    /// PEM file with additional certificate authorities to trust for the object storage server
+    /// [default: none]
     #[arg(
         id = "bucket.ca-file",
         long = "bucket-ca-file",
@@ -68,18 +77,18 @@ pub struct BucketConfig {
     )]
     pub(crate) ca_file: String,
 
-    /// Whether the server may be asked by http, which whoever is on the way can read
+    /// Allow an unencrypted http:// URL in `bucket.endpoint`
     #[arg(
         id = "bucket.allow-http",
         long = "bucket-allow-http",
-        value_name = "BOOLEAN",
-        action = clap::ArgAction::Set,
-        default_value_t = false
+        value_name = "BOOL",
+        default_value = "false",
+        action = clap::ArgAction::Set
     )]
     pub(crate) allow_http: bool,
 
-    /// Access key id of S3, or storage account of Azure [default: what the vendor's own
-    /// variables say]
+    /// S3 access key id or Azure storage account [default: from the provider's environment
+    /// variables]
     #[arg(
         id = "bucket.key-id",
         long = "bucket-key-id",
@@ -89,8 +98,8 @@ pub struct BucketConfig {
     )]
     pub(crate) key_id: String,
 
-    /// File that holds the access key id, instead of `bucket.key-id`, so that S3 keys can be
-    /// rotated without a restart [default: none]
+    /// File with the access key id, so that S3 keys can be rotated without a restart. Replaces
+    /// `bucket.key-id` [default: none]
     #[arg(
         id = "bucket.key-id-file",
         long = "bucket-key-id-file",
@@ -100,9 +109,9 @@ pub struct BucketConfig {
     )]
     pub(crate) key_id_file: String,
 
-    /// Secret access key of S3, access key of Azure, or a service account's key of Google,
-    /// as JSON. Taken from the environment only [default: the credentials that the vendor's
-    /// own variables or the machine have]
+    /// S3 secret access key, Azure access key or Google service account key (JSON). Accepted only
+    /// as HOLDFAST_BUCKET_SECRET [default: from the provider's environment variables or the
+    /// machine's identity]
     #[arg(
         id = "bucket.secret",
         long = "bucket-secret",
@@ -110,9 +119,9 @@ pub struct BucketConfig {
         default_value = "",
         hide_default_value = true
     )]
-    pub(crate) secret: Hidden,
+    pub(crate) secret: SecretString,
 
-    /// File that holds that secret, instead of `bucket.secret` [default: none]
+    /// File with the bucket's secret key. Replaces `bucket.secret` [default: none]
     #[arg(
         id = "bucket.secret-file",
         long = "bucket-secret-file",
@@ -122,41 +131,43 @@ pub struct BucketConfig {
     )]
     pub(crate) secret_file: String,
 
-    /// Seconds after which what a space took in is in the bucket
+    /// How long a committed version may wait before it is backed up to the bucket
     #[arg(
-        id = "bucket.flush-after-seconds",
-        long = "bucket-flush-after-seconds",
-        value_name = "SECONDS",
-        default_value_t = 300
+        id = "bucket.flush-interval",
+        long = "bucket-flush-interval",
+        value_name = "DURATION",
+        default_value = "5m",
+        value_parser = units::timeout()
     )]
-    pub flush_after_seconds: u32,
+    pub flush_interval: Duration,
 
-    /// Bytes a segment is filled to. A space that took in as much is brought to the
-    /// bucket without waiting: 4096 to 67108864
+    /// Target size of a backup segment, 4KiB to 64MiB. A space that can fill a segment is flushed
+    /// immediately
     #[arg(
-        id = "bucket.segment-bytes",
-        long = "bucket-segment-bytes",
-        value_name = "BYTES",
-        default_value_t = 1_048_576
+        id = "bucket.segment-size",
+        long = "bucket-segment-size",
+        value_name = "SIZE",
+        default_value = "1MiB",
+        value_parser = units::size(4 * KIB..=64 * MIB)
     )]
-    pub segment_bytes: u32,
+    pub segment_size: u64,
 
-    /// Seconds between two looks for what other clients wrote to the bucket of a space in use, as
-    /// in a folder they share; 0 is never [default: 300 where bucket.folder is set, else 0]
+    /// How often an open space polls the bucket for segments from other writers, as in a shared
+    /// folder; 0s disables polling [default: 5m if `bucket.folder` is set, else 0s]
     #[arg(
-        id = "bucket.pull-seconds",
-        long = "bucket-pull-seconds",
-        value_name = "SECONDS"
+        id = "bucket.pull-interval",
+        long = "bucket-pull-interval",
+        value_name = "DURATION",
+        value_parser = units::seconds(0..=7 * units::DAY)
     )]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) pull_seconds: Option<u32>,
+    pub(crate) pull_interval: Option<Duration>,
 }
 
-/// Between two looks into a folder that others may write to.
-const PULL_SECONDS: u32 = 300;
+const SHARED_FOLDER_PULL_INTERVAL: Duration = Duration::from_secs(300);
 
-/// Where S3's protocol has the bucket's name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
+/// The position of the bucket's name in S3 requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BucketAddressing {
     /// `https://server/bucket/key`.
@@ -165,59 +176,58 @@ pub enum BucketAddressing {
     VirtualHosted,
 }
 
-/// Why the settings name no bucket. Never quotes a secret.
+/// The bucket settings are invalid. Messages never quote a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum BucketConfigError {
-    /// The address is none.
+    /// The URL is malformed.
     #[error("`bucket.url`: {0}")]
     Url(#[from] AddressError),
-    /// The server's address is none.
+    /// The endpoint is malformed.
     #[error("`bucket.endpoint`: {0}")]
     Endpoint(#[from] EndpointError),
-    /// Two settings that say the same are both set.
-    #[error("`{0}` and `{1}` are both set: expected one of them")]
+    /// Two mutually exclusive settings are set.
+    #[error("`{0}` and `{1}` are both set: remove one of them")]
     Both(&'static str, &'static str),
-    /// A setting has no meaning without another.
-    #[error("`{0}` is set, and `{1}`, which it goes with, is not")]
-    Without(&'static str, &'static str),
-    /// A setting has no meaning for the vendor.
-    #[error("`{0}` is set, and a bucket of {1} has none")]
-    NotOfVendor(&'static str, &'static str),
-    /// The server would be asked in the clear, and nobody said that it may.
-    #[error("`bucket.endpoint` begins with http://: expected https://, or `bucket.allow-http`")]
+    /// The first setting is set without the second.
+    #[error("`{0}` requires `{1}`: set both or neither")]
+    Requires(&'static str, &'static str),
+    /// A setting does not apply to the provider.
+    #[error("`{0}` does not apply to {1} buckets: remove it")]
+    Unsupported(&'static str, &'static str),
+    /// The endpoint is unencrypted, which was not allowed.
+    #[error("`bucket.endpoint` is unencrypted: use https://, or set `bucket.allow-http` to true")]
     Http,
-    /// A file that a setting names can't be read.
-    #[error("the file that `{setting}` names, {}, can't be read: {source}", path.display())]
+    /// A file is unreadable.
+    #[error("cannot read `{setting}` {}: {source}", path.display())]
     File {
-        /// The setting.
+        /// The setting that names the file.
         setting: &'static str,
         /// The file.
         path: PathBuf,
-        /// What the system said.
-        #[source]
+        /// The cause.
         source: std::io::Error,
     },
 }
 
 impl BucketConfig {
-    /// How often it is looked for what others wrote; 0 is never.
-    pub fn pull_seconds(&self) -> u32 {
-        // The data folder's own is nobody else's.
-        let default = self.folder.as_ref().map_or(0, |_| PULL_SECONDS);
-        self.pull_seconds.unwrap_or(default)
+    /// How often to poll for other writers' segments; `None` if polling is disabled.
+    pub fn pull_interval(&self) -> Option<Duration> {
+        // The default folder has no other writers.
+        let default = self.folder.as_ref().map(|_| SHARED_FOLDER_PULL_INTERVAL);
+        self.pull_interval.or(default).filter(|it| !it.is_zero())
     }
 }
 
 impl Config {
-    /// The bucket at a vendor; `None` where a folder serves as the bucket.
+    /// The object storage bucket; `None` if a folder serves as the bucket.
     ///
     /// # Errors
-    /// [`BucketConfigError`].
+    /// The settings are malformed or inconsistent, or a credentials file is unreadable.
     pub fn remote_bucket(&self) -> Result<Option<RemoteBucket>, BucketConfigError> {
         let bucket = &self.bucket;
         if bucket.url.is_empty() {
-            return match bucket.first_of_a_vendor() {
-                Some(setting) => Err(BucketConfigError::Without(setting, "bucket.url")),
+            return match bucket.first_remote_setting() {
+                Some(setting) => Err(BucketConfigError::Requires(setting, "bucket.url")),
                 None => Ok(None),
             };
         }
@@ -227,8 +237,8 @@ impl Config {
         let address: BucketAddress = bucket.url.parse()?;
         let endpoint = text(&bucket.endpoint).map(|endpoint| endpoint.parse::<Endpoint>());
         let endpoint = endpoint.transpose()?;
-        let is_in_the_clear = endpoint.as_ref().is_some_and(Endpoint::is_in_the_clear);
-        if is_in_the_clear && !bucket.allow_http {
+        let is_plain_http = endpoint.as_ref().is_some_and(Endpoint::is_in_the_clear);
+        if is_plain_http && !bucket.allow_http {
             return Err(BucketConfigError::Http);
         }
         let access = bucket.access(address.vendor)?;
@@ -244,8 +254,8 @@ impl Config {
 }
 
 impl BucketConfig {
-    /// A setting that is set and means something only for a bucket at a vendor.
-    fn first_of_a_vendor(&self) -> Option<&'static str> {
+    /// The first setting that is set and applies only to object storage.
+    fn first_remote_setting(&self) -> Option<&'static str> {
         let set = [
             ("bucket.endpoint", !self.endpoint.is_empty()),
             ("bucket.region", !self.region.is_empty()),
@@ -267,16 +277,16 @@ impl BucketConfig {
             ("bucket.key-id-file", &self.key_id_file),
         )?;
         let secret = inline_or_file(
-            ("bucket.secret", self.secret.reveal()),
+            ("bucket.secret", self.secret.expose()),
             ("bucket.secret-file", &self.secret_file),
         )?;
         if vendor != Vendor::S3 && region.is_some() {
-            let whose = if vendor == Vendor::Google {
+            let provider = if vendor == Vendor::Google {
                 "Google"
             } else {
                 "Azure"
             };
-            return Err(BucketConfigError::NotOfVendor("bucket.region", whose));
+            return Err(BucketConfigError::Unsupported("bucket.region", provider));
         }
         match vendor {
             Vendor::S3 => Ok(Access::S3 {
@@ -289,15 +299,21 @@ impl BucketConfig {
                     (Some(key_id), Some(secret)) => Some((key_id, secret)),
                     (None, None) => None,
                     (Some(_), None) => {
-                        return Err(BucketConfigError::Without("bucket.key-id", "bucket.secret"));
+                        return Err(BucketConfigError::Requires(
+                            "bucket.key-id",
+                            "bucket.secret",
+                        ));
                     }
                     (None, Some(_)) => {
-                        return Err(BucketConfigError::Without("bucket.secret", "bucket.key-id"));
+                        return Err(BucketConfigError::Requires(
+                            "bucket.secret",
+                            "bucket.key-id",
+                        ));
                     }
                 },
             }),
             Vendor::Google if key_id.is_some() => {
-                Err(BucketConfigError::NotOfVendor("bucket.key-id", "Google"))
+                Err(BucketConfigError::Unsupported("bucket.key-id", "Google"))
             }
             Vendor::Google => Ok(Access::Google {
                 service_account: secret,
@@ -322,7 +338,7 @@ fn inline_or_file(
     }
 }
 
-/// A setting's text; `None` where it isn't set.
+/// A setting's value; `None` if it is unset.
 fn text(setting: &str) -> Option<String> {
     (!setting.is_empty()).then(|| setting.to_owned())
 }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 
 use link::Credentials;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::settings::{Config, DEFAULT_DATA};
 
@@ -12,12 +12,12 @@ use super::settings::{Config, DEFAULT_DATA};
 const STATELESS_ADMIN_PORT: u16 = 4442;
 
 /// The components that a process runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
     /// A front-end and a worker.
     All,
-    /// Accepts devices and routes them to workers.
+    /// Accepts connections from devices and routes them to workers.
     Front,
     /// Owns shards and stores their spaces.
     Worker,
@@ -34,10 +34,10 @@ impl Role {
 }
 
 /// The connection between front-ends and workers. Unused with SQLite.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct LinkConfig {
-    /// Address and port on which a worker accepts front-ends. Across machines use, for example,
+    /// IP address and port on which a worker accepts front-ends. Across machines use, for example,
     /// 0.0.0.0:4443. Without a data folder, the default is a free port on all interfaces
     #[arg(
         id = "link.listen",
@@ -194,7 +194,7 @@ impl Config {
 
     /// The worker's limits for all front-ends together. The memory budgets account for them.
     pub(crate) fn link_limits(&self) -> link::Limits {
-        let memory = usize::try_from(self.limits.message_memory_bytes).unwrap_or(usize::MAX);
+        let memory = usize::try_from(self.limits.message_memory).unwrap_or(usize::MAX);
         link::Limits {
             connections: self.limits.sockets as usize,
             connections_per_address: self.limits.sockets_per_address as usize,

@@ -1,81 +1,59 @@
-//! What can be wrong with a configuration.
+//! Errors of loading the configuration.
 
 use std::path::PathBuf;
 
-/// A configuration the program won't start with. Never quotes a line of the file.
+/// The configuration cannot be loaded. Messages never quote the file, which may contain a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file that was named can't be read.
-    #[error("the configuration file {} can't be read: {source}", path.display())]
+    /// The file is unreadable.
+    #[error("cannot read the configuration file {}: {source}", path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the system said.
-        #[source]
+        /// The cause.
         source: std::io::Error,
     },
     /// The file is blank, as when a template produced nothing.
-    #[error("the configuration file {} is empty: fill it in, or do not name it", .0.display())]
+    #[error("the configuration file {} is empty: add settings, or remove `--config` or HOLDFAST_CONFIG", .0.display())]
     EmptyFile(PathBuf),
-    /// A setting is given without a usable value.
-    #[error("`{key}` ({from}) {problem}: correct the value, or remove the setting")]
-    Unfilled {
-        /// The setting.
-        key: String,
-        /// Where the value comes from.
-        from: String,
-        /// The cause.
-        problem: &'static str,
-    },
-    /// The file is no TOML.
-    #[error("the configuration file {} is no TOML, line {line}: {reason}", path.display())]
+    /// The file is not valid TOML.
+    #[error("invalid TOML in {}, line {line}: {reason}", path.display())]
     Syntax {
         /// The file.
         path: PathBuf,
         /// Counted from 1.
         line: usize,
-        /// What was expected.
+        /// The parser's message.
         reason: String,
     },
-    /// The file has a key that is no setting.
-    #[error("the configuration file {} has a key that is no setting: `{key}`", path.display())]
-    UnknownKey {
-        /// The file.
-        path: PathBuf,
-        /// The key, with its table.
-        key: String,
+    /// A key or a variable is not a setting.
+    #[error("unknown setting `{name}` in {origin}: {}", hint(.suggestion.as_deref()))]
+    Unknown {
+        /// The key or variable.
+        name: String,
+        /// The file's path, or "the environment".
+        origin: String,
+        /// The most similar valid name.
+        suggestion: Option<String>,
     },
-    /// A key of the file has a value of the wrong kind.
-    #[error("the configuration file {}, key `{key}`: {reason}", path.display())]
-    FileValue {
-        /// The file.
-        path: PathBuf,
+    /// A setting has an invalid value.
+    #[error("invalid `{key}` ({origin}): {reason}")]
+    Invalid {
         /// The setting.
         key: String,
-        /// What was expected.
+        /// The source of the value.
+        origin: String,
+        /// The cause and the remedy.
         reason: String,
     },
-    /// A variable's value can't be read.
-    #[error("the environment variable {variable}: {reason}")]
-    Variable {
-        /// Its name.
-        variable: String,
-        /// What was expected.
-        reason: String,
-    },
-    /// A flag's value can't be read.
-    #[error("{0}")]
+    /// The command line is invalid.
+    #[error(transparent)]
     Flag(#[from] clap::Error),
-    /// A value is of the right kind and out of range.
-    #[error("`{key}` ({from}): expected {expected}, got {got}")]
-    OutOfRange {
-        /// The setting.
-        key: String,
-        /// Where the value comes from.
-        from: String,
-        /// The range.
-        expected: String,
-        /// The value.
-        got: String,
-    },
+}
+
+fn hint(suggestion: Option<&str>) -> String {
+    match suggestion {
+        Some(name) => format!("did you mean `{name}`?"),
+        None => "`holdfast serve --help` lists all settings".to_owned(),
+    }
 }

@@ -1,30 +1,53 @@
-//! What files may take (05 §16.6).
+//! The table `[files]`: budgets and quotas for file attachments (05 §16.6).
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
-use super::limits::GREATEST_INTEGER;
+use super::units;
 
-/// The table `[files]`.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+/// Budgets and quotas for files.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct FilesConfig {
-    /// Bytes of files on their way to the bucket that may be in memory, 5 MiB for each part
-    /// of one that is being fetched. Others wait
-    #[arg(id = "files.memory-bytes", long = "files-memory-bytes", value_name = "BYTES", default_value_t = 134_217_728, value_parser = clap::value_parser!(u64).range(..=GREATEST_INTEGER))]
-    pub memory_bytes: u64,
+    /// Memory budget for file uploads to the bucket. Each part in flight takes 5MiB; further
+    /// uploads wait
+    #[arg(
+        id = "files.upload-memory",
+        long = "files-upload-memory",
+        value_name = "SIZE",
+        default_value = "128MiB",
+        value_parser = units::budget()
+    )]
+    pub upload_memory: u64,
 
-    /// Parts of 5 MiB of one file that may be on their way to the bucket. A host that is killed
-    /// fetches these again; with more, large files come faster where the bucket is far
-    #[arg(id = "files.parts-per-file", long = "files-parts-per-file", value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=8))]
+    /// Concurrent 5MiB part uploads per file, 1 to 8. More parts speed up large files when the
+    /// bucket has high latency, but must be fetched again after a crash
+    #[arg(
+        id = "files.parts-per-file",
+        long = "files-parts-per-file",
+        value_name = "COUNT",
+        default_value = "1",
+        value_parser = units::count(1..=8)
+    )]
     pub parts_per_file: u32,
 
-    /// Bytes of small files that stay in memory for whoever asks for them next
-    #[arg(id = "files.cache-bytes", long = "files-cache-bytes", value_name = "BYTES", default_value_t = 33_554_432, value_parser = clap::value_parser!(u64).range(..=GREATEST_INTEGER))]
-    pub cache_bytes: u64,
+    /// Size of the in-memory cache of small files
+    #[arg(
+        id = "files.cache-size",
+        long = "files-cache-size",
+        value_name = "SIZE",
+        default_value = "32MiB",
+        value_parser = units::budget()
+    )]
+    pub cache_size: u64,
 
-    /// Bytes of files that one space may have. What is over it isn't fetched, and waits
-    /// [default: no limit]
-    #[arg(id = "files.bytes-per-space", long = "files-bytes-per-space", value_name = "BYTES", value_parser = clap::value_parser!(u64).range(..=GREATEST_INTEGER))]
+    /// Maximum total size of the files in one space. Files over the quota are not fetched until
+    /// they fit [default: unlimited]
+    #[arg(
+        id = "files.quota-per-space",
+        long = "files-quota-per-space",
+        value_name = "SIZE",
+        value_parser = units::budget()
+    )]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub bytes_per_space: Option<u64>,
+    pub quota_per_space: Option<u64>,
 }

@@ -1,33 +1,33 @@
-//! Whether the host has subscriptions, and on what terms (part 08).
+//! The table `[hosting]`: subscriptions and their terms (part 08).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use hosting::description::{LongName, check_name};
 use hosting::policy::{OpenToAll, Policy};
 use minca_record::did::Did;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::settings::Config;
+use super::units;
 
-const DAY: u64 = 24 * 60 * 60;
-
-/// The table `[hosting]`.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+/// Subscription terms and the rate limits of the hosting API.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct HostingConfig {
-    /// Whether accounts can subscribe, and hand over spaces to be carried [default: true if
-    /// `listen` is a loopback address and `proxy.addresses` is empty]
+    /// Serve the hosting API, through which accounts subscribe and have their spaces hosted
+    /// [default: true if `listen` is a loopback address and `proxy.addresses` is empty]
     #[arg(
         id = "hosting.enabled",
         long = "hosting-enabled",
-        value_name = "BOOLEAN",
+        value_name = "BOOL",
+        default_value = "false",
         action = clap::ArgAction::Set,
-        default_value_t = false,
         hide_default_value = true
     )]
     pub enabled: bool,
 
-    /// What the host is called, for people: at most 80 characters
+    /// The host's display name in apps, at most 80 characters
     #[arg(
         id = "hosting.name",
         long = "hosting-name",
@@ -36,99 +36,107 @@ pub struct HostingConfig {
     )]
     pub name: String,
 
-    /// What it costs, for people to read before they subscribe: "$4 a month"
+    /// The price that apps show before subscribing, such as "$4 a month" [default: none]
     #[arg(
         id = "hosting.price",
         long = "hosting-price",
         value_name = "TEXT",
-        default_value = ""
+        default_value = "",
+        hide_default_value = true
     )]
     pub price: String,
 
-    /// Address of the page with the terms, for people
+    /// URL of the terms of service [default: none]
     #[arg(
         id = "hosting.terms",
         long = "hosting-terms",
         value_name = "URL",
-        default_value = ""
+        default_value = "",
+        hide_default_value = true
     )]
     pub terms: String,
 
-    /// Whether every subscription counts as paid. Where others can reach the host, only with
-    /// `hosting.accounts` [default: true if `hosting.enabled` is unset and defaults to true]
+    /// Treat every subscription as paid. Requires `hosting.accounts` if other machines can reach
+    /// the host [default: true if `hosting.enabled` is unset and defaults to true]
     #[arg(
         id = "hosting.free",
         long = "hosting-free",
-        value_name = "BOOLEAN",
+        value_name = "BOOL",
+        default_value = "false",
         action = clap::ArgAction::Set,
-        default_value_t = false,
         hide_default_value = true
     )]
     pub free: bool,
 
-    /// DIDs of the only accounts the host is for, separated by commas [default: none, so all]
+    /// DIDs of the only accounts that may subscribe, separated by commas [default: any account]
     #[arg(
         id = "hosting.accounts",
         long = "hosting-accounts",
         value_name = "DIDS",
         value_delimiter = ','
     )]
-    #[serde(default)]
     pub accounts: Vec<String>,
 
-    /// Days that a subscription goes on after what was paid for
+    /// How long a subscription stays in service after its paid period ends
     #[arg(
-        id = "hosting.grace-days",
-        long = "hosting-grace-days",
-        value_name = "DAYS",
-        default_value_t = 30
+        id = "hosting.grace-period",
+        long = "hosting-grace-period",
+        value_name = "DURATION",
+        default_value = "30d",
+        value_parser = units::seconds(1..=3_650 * units::DAY)
     )]
-    pub grace_days: u32,
+    pub grace_period: Duration,
 
-    /// Hosting API calls per minute from one address. More get 429
+    /// Rate limit on hosting API requests per client address. Further ones get HTTP 429
     #[arg(
         id = "hosting.requests-per-minute",
         long = "hosting-requests-per-minute",
-        value_name = "REQUESTS",
-        default_value_t = 6000
+        value_name = "COUNT",
+        default_value = "6000",
+        value_parser = units::positive()
     )]
     pub requests_per_minute: u32,
 
-    /// Failed calls and unsigned writes per minute from one address. Beyond this it gets 429, except for
-    /// valid status reads
+    /// Rate limit on failed requests and unsigned writes per client address. Above it, all requests
+    /// except valid status reads get HTTP 429
     #[arg(
         id = "hosting.failures-per-minute",
         long = "hosting-failures-per-minute",
-        value_name = "REQUESTS",
-        default_value_t = 120
+        value_name = "COUNT",
+        default_value = "120",
+        value_parser = units::positive()
     )]
     pub failures_per_minute: u32,
 
-    /// Calls with a missing or invalid signature per minute from one address. Beyond this it gets 429,
-    /// except for valid status reads
+    /// Rate limit on requests with a missing or invalid signature per client address. Above it, all
+    /// requests except valid status reads get HTTP 429
     #[arg(
         id = "hosting.bad-signatures-per-minute",
         long = "hosting-bad-signatures-per-minute",
-        value_name = "REQUESTS",
-        default_value_t = 20
+        value_name = "COUNT",
+        default_value = "20",
+        value_parser = units::positive()
     )]
     pub bad_signatures_per_minute: u32,
 
-    /// How often an hour a subscription may have its carry space attached or taken away. More get 429
+    /// Rate limit on attaching and detaching a subscription's carry space. Further requests get
+    /// HTTP 429
     #[arg(
         id = "hosting.carry-calls-per-hour",
         long = "hosting-carry-calls-per-hour",
-        value_name = "REQUESTS",
-        default_value_t = 30
+        value_name = "COUNT",
+        default_value = "30",
+        value_parser = units::positive()
     )]
     pub carry_calls_per_hour: u32,
 
-    /// Subscriptions that may be made from one address a day. More get 429
+    /// Rate limit on new subscriptions per client address. Further ones get HTTP 429
     #[arg(
         id = "hosting.new-subscriptions-per-day",
         long = "hosting-new-subscriptions-per-day",
-        value_name = "SUBSCRIPTIONS",
-        default_value_t = 30
+        value_name = "COUNT",
+        default_value = "30",
+        value_parser = units::positive()
     )]
     pub new_subscriptions_per_day: u32,
 }
@@ -154,28 +162,27 @@ impl HostingConfig {
     }
 }
 
-/// Why a host can't have subscriptions on these terms.
+/// The hosting settings are invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum HostingConfigError {
-    /// Its name is too long.
+    /// The name is too long.
     #[error("`hosting.name`: {0}")]
     Name(#[from] LongName),
-    /// An account is none.
-    #[error("`hosting.accounts`: expected P-256 DIDs (did:key:zDn…), and number {0} is none")]
+    /// The account at this position, counted from 1, is malformed.
+    #[error("`hosting.accounts`: entry {0} is not a P-256 DID (did:key:zDn…)")]
     Account(usize),
-    /// Anybody could have spaces carried for nothing.
+    /// Anyone on the network could host spaces for free.
     #[error(
-        "`hosting.free`: {0}. Name them in `hosting.accounts`, or have the host listen on this \
-         machine alone and no proxy in front"
+        "`hosting.free`: {0}. Set `hosting.accounts`, or listen on a loopback address without a proxy"
     )]
     Open(#[from] OpenToAll),
 }
 
 impl Config {
-    /// On what terms the host has subscriptions; `None` where it has none.
+    /// The subscription policy; `None` if hosting is disabled.
     ///
     /// # Errors
-    /// [`HostingConfigError`].
+    /// The name or an account is invalid, or free hosting would be open to the network.
     pub fn hosting(&self) -> Result<Option<Policy>, HostingConfigError> {
         let hosting = &self.hosting;
         if !hosting.enabled {
@@ -183,8 +190,8 @@ impl Config {
         }
         check_name(&hosting.name)?;
         let accounts = hosting.accounts.iter().enumerate();
-        let accounts = accounts.map(|(place, text)| {
-            Did::parse(text).map_err(|_| HostingConfigError::Account(place + 1))
+        let accounts = accounts.map(|(index, text)| {
+            Did::parse(text).map_err(|_| HostingConfigError::Account(index + 1))
         });
         let accounts = accounts.collect::<Result<BTreeSet<_>, _>>()?;
         let named_accounts = Some(accounts).filter(|accounts| !accounts.is_empty());
@@ -192,25 +199,25 @@ impl Config {
             true => Policy::free(named_accounts),
             false => Policy {
                 named_accounts,
-                grace_seconds: DAY * u64::from(hosting.grace_days),
+                grace_seconds: hosting.grace_period.as_secs(),
                 ..Policy::paid()
             },
         };
-        policy.check(self.others_can_reach())?;
+        policy.check(self.is_reachable_remotely())?;
         Ok(Some(policy))
     }
 
     /// Turns free hosting on for a host that only this machine can reach. An operator who sets
     /// `hosting.enabled` gets a free host only by setting `hosting.free` too.
     pub(super) fn apply_hosting_defaults(&mut self, is_unset: impl Fn(&str) -> bool) {
-        if is_unset("hosting.enabled") && !self.others_can_reach() {
+        if is_unset("hosting.enabled") && !self.is_reachable_remotely() {
             self.hosting.enabled = true;
             self.hosting.free |= is_unset("hosting.free");
         }
     }
 
-    /// Whether anybody outside this machine may come to the host, as far as the settings tell.
-    fn others_can_reach(&self) -> bool {
+    /// Whether the settings let other machines reach the host.
+    fn is_reachable_remotely(&self) -> bool {
         !self.listen.ip().to_canonical().is_loopback() || !self.proxy.addresses.is_empty()
     }
 }
@@ -229,13 +236,13 @@ mod tests {
     }
 
     #[test]
-    fn a_host_has_subscriptions_only_where_it_is_told_to() {
+    fn the_policy_is_paid_by_default_and_absent_if_hosting_is_disabled() {
         assert_eq!(hosting(|config| config.hosting.enabled = false), Ok(None));
         assert_eq!(hosting(|_| {}), Ok(Some(Policy::paid())));
     }
 
     #[test]
-    fn a_free_host_that_others_can_reach_is_for_named_accounts() {
+    fn a_remotely_reachable_free_host_needs_an_account_list() {
         let free = |listen: &str, proxy: Option<&str>, accounts: &[&str]| {
             hosting(|config| {
                 config.hosting.free = true;
@@ -263,10 +270,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_and_not_repeated() {
+    fn errors_locate_the_invalid_value_without_quoting_it() {
         let accounts = [ACCOUNT.to_owned(), "did:key:secret".to_owned()];
         let error = hosting(|config| config.hosting.accounts = accounts.to_vec()).unwrap_err();
-        assert!(error.contains("number 2") && !error.contains("secret"));
+        assert!(error.contains("entry 2") && !error.contains("secret"));
         let error = hosting(|config| config.hosting.name = "n".repeat(81)).unwrap_err();
         assert!(error.ends_with("at most 80 characters, got 81"), "{error}");
     }

@@ -1,111 +1,91 @@
-//! The keys of all settings, and what each is called elsewhere.
+//! The keys of the settings, and their flag and variable names.
 
-use std::collections::BTreeSet;
-
-use clap::Args;
-use toml::{Table, Value};
+use clap::{Args, Command};
 
 use super::settings::Config;
 
-/// What the names of all our environment variables begin with.
+/// The prefix of all environment variables.
 pub(super) const PREFIX: &str = "HOLDFAST_";
 
-/// The keys of all settings in the order of the fields: those of tables last.
-pub(super) fn all() -> Vec<String> {
-    let command = Config::augment_args(clap::Command::new("settings"));
-    command
-        .get_arguments()
-        .map(|argument| argument.get_id().to_string())
-        .collect()
+/// A command with one argument per setting, whose id is the key.
+pub(super) fn command() -> Command {
+    Config::augment_args(Command::new("settings").no_binary_name(true))
 }
 
-/// The file's tables.
-pub(super) fn tables(keys: &[String]) -> BTreeSet<&str> {
-    keys.iter()
-        .filter_map(|key| key.split_once('.'))
-        .map(|(table, _)| table)
-        .collect()
+/// All keys, in field order.
+pub(super) fn all() -> Vec<String> {
+    let command = command();
+    let ids = command.get_arguments().map(clap::Arg::get_id);
+    ids.map(ToString::to_string).collect()
 }
 
 pub(super) fn variable(key: &str) -> String {
-    let mut name = PREFIX.to_owned();
-    name.push_str(&key.replace(['-', '.'], "_").to_ascii_uppercase());
-    name
+    let name = key.replace(['-', '.'], "_").to_ascii_uppercase();
+    format!("{PREFIX}{name}")
 }
 
 pub(super) fn flag(key: &str) -> String {
     format!("--{}", key.replace('.', "-"))
 }
 
-/// The value of a key in the settings' table.
-pub(super) fn get<'a>(table: &'a Table, key: &str) -> Option<&'a Value> {
-    match key.split_once('.') {
-        Some((section, name)) => table.get(section)?.get(name),
-        None => table.get(key),
-    }
+/// The key that an unknown `name` most likely means, ignoring case and separators: one within two
+/// typos, or else one that starts alike beyond its table's name.
+pub(super) fn nearest(name: &str) -> Option<String> {
+    const MIN_SHARED_PREFIX: usize = 4;
+    let normalize = |name: &str| name.to_ascii_lowercase().replace(['.', '_'], "-");
+    let name = normalize(name);
+    let ranked = all().into_iter().filter_map(|key| {
+        let candidate = normalize(&key);
+        let distance = strsim::osa_distance(&name, &candidate);
+        let pairs = name.bytes().zip(candidate.bytes());
+        let shared = pairs.take_while(|(a, b)| a == b).count();
+        let table = key.find('.').map_or(0, |dot| dot + 1);
+        if distance <= 2 {
+            Some((0, distance, key))
+        } else {
+            (shared >= table + MIN_SHARED_PREFIX).then_some((usize::MAX - shared, distance, key))
+        }
+    });
+    ranked.min().map(|(.., key)| key)
 }
 
-/// Sets the value of a key in the settings' table.
-pub(super) fn set(table: &mut Table, key: &str, value: Value) {
-    let Some((section, name)) = key.split_once('.') else {
-        table.insert(key.to_owned(), value);
-        return;
-    };
-    let section = table
-        .entry(section)
-        .or_insert_with(|| Value::Table(Table::new()));
-    if let Value::Table(section) = section {
-        section.insert(name.to_owned(), value);
-    }
+/// The flag of the setting that the unknown `name` most likely means.
+pub fn nearest_flag(name: &str) -> Option<String> {
+    nearest(name.trim_start_matches('-')).as_deref().map(flag)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
-    fn a_setting_is_called_the_same_everywhere() {
-        let command = Config::augment_args(clap::Command::new("settings"));
+    fn flags_and_variables_follow_from_the_keys() {
         let mut seen = BTreeSet::new();
-        for argument in command.get_arguments() {
-            let key = argument.get_id().to_string();
-            let long = argument.get_long().unwrap();
-            assert_eq!(format!("--{long}"), flag(&key));
-            assert!(argument.get_short().is_none(), "{key}");
-            assert!(
-                argument.get_help().is_some(),
-                "{key} says nothing of itself"
-            );
-            assert!(seen.insert(variable(&key)), "{key} shares a variable");
+        for argument in command().get_arguments() {
+            let key = argument.get_id().as_str();
+            assert_eq!(format!("--{}", argument.get_long().unwrap()), flag(key));
+            assert!(argument.get_help().is_some(), "{key} has no help");
+            assert!(argument.get_action().takes_values(), "{key} is a switch");
+            assert!(seen.insert(variable(key)), "{key} shares a variable");
+            assert!(!crate::config::environment::is_service_link(&variable(key)));
         }
-        assert_eq!(seen.len(), all().len());
     }
 
     #[test]
-    fn the_keys_are_those_of_the_file() {
-        let defaults = super::super::load::defaults();
-        let table = Table::try_from(defaults.spelled_out()).unwrap();
-        let mut in_file = BTreeSet::new();
-        for (name, value) in &table {
-            match value {
-                Value::Table(section) => {
-                    in_file.extend(section.keys().map(|key| format!("{name}.{key}")))
-                }
-                _ => drop(in_file.insert(name.clone())),
-            }
-        }
-        assert_eq!(in_file, all().into_iter().collect());
-    }
-
-    #[test]
-    fn no_variable_is_one_that_kubernetes_sets_for_a_service_called_holdfast() {
-        for key in all() {
-            let name = variable(&key);
-            let rest = name.strip_prefix(PREFIX).unwrap();
-            assert!(
-                !rest.starts_with("PORT") && !rest.starts_with("SERVICE"),
-                "{name}"
-            );
+    fn typos_and_wrong_suffixes_get_a_suggestion() {
+        for (name, expected) in [
+            ("listne", Some("listen")),
+            ("SOTRE_URL", Some("store.url")),
+            ("DATA_DIR", Some("data")),
+            ("lease-seconds", Some("lease-ttl")),
+            ("bucket.flush-after-seconds", Some("bucket.flush-interval")),
+            ("limits.ping-seconds", Some("limits.ping-interval")),
+            ("limits.message-memory-bytes", Some("limits.message-memory")),
+            ("limits.unrelated", None),
+        ] {
+            assert_eq!(nearest(name).as_deref(), expected, "{name}");
         }
     }
 }

@@ -1,207 +1,242 @@
-//! What the host bounds for itself at its sockets (04 §7.2, §7.3, §7.4).
+//! The table `[limits]`: connection limits and timeouts (04 §7.2, §7.3, §7.4).
 
-use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
-/// The table `[limits]`. All are at least 1.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+use bytesize::{GB, KIB};
+use serde::Serialize;
+
+use super::units;
+
+/// The front-end's token buckets count in 32 bits.
+const MAX_READ_BYTES: u64 = 4 * GB;
+
+/// Connection limits and timeouts of one process.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct LimitsConfig {
-    /// Connections that speak plain HTTP or have not asked for anything yet. Over it one
-    /// more gets `503`
+    /// Maximum connections that have not upgraded to WebSocket. Further ones get HTTP 503
     #[arg(
         id = "limits.http-connections",
         long = "limits-http-connections",
         value_name = "COUNT",
-        default_value_t = 4_096
+        default_value = "4096",
+        value_parser = units::positive()
     )]
     pub http_connections: u32,
 
-    /// Open sockets, all addresses together. Over it upgrades get `503`, or from a worker `1013`
+    /// Maximum open WebSockets. Further ones get HTTP 503, or close code 1013 from a worker
     #[arg(
         id = "limits.sockets",
         long = "limits-sockets",
         value_name = "COUNT",
-        default_value_t = 20_000
+        default_value = "20000",
+        value_parser = units::positive()
     )]
     pub sockets: u32,
 
-    /// Sockets not yet admitted to a space, all together. Over it the oldest of them is
-    /// closed with `4008`
-    #[arg(
-        id = "limits.unadmitted",
-        long = "limits-unadmitted",
-        value_name = "COUNT",
-        default_value_t = 4_096
-    )]
-    pub unadmitted: u32,
-
-    /// Open sockets of one address. Over it upgrades get `429`
+    /// Maximum open WebSockets per client address. Further ones get HTTP 429
     #[arg(
         id = "limits.sockets-per-address",
         long = "limits-sockets-per-address",
         value_name = "COUNT",
-        default_value_t = 2_048
+        default_value = "2048",
+        value_parser = units::positive()
     )]
     pub sockets_per_address: u32,
 
-    /// Sockets not yet admitted of one address. Over it upgrades get `429`
+    /// Maximum WebSockets that have not completed the handshake. Above it, the oldest is closed
+    /// with code 4008
     #[arg(
-        id = "limits.unadmitted-per-address",
-        long = "limits-unadmitted-per-address",
+        id = "limits.pending-handshakes",
+        long = "limits-pending-handshakes",
         value_name = "COUNT",
-        default_value_t = 256
+        default_value = "4096",
+        value_parser = units::positive()
     )]
-    pub unadmitted_per_address: u32,
+    pub pending_handshakes: u32,
 
-    /// New sockets a second of one address, in the long run. Over it upgrades get `429`
+    /// Maximum pending handshakes per client address. Further WebSockets get HTTP 429
     #[arg(
-        id = "limits.new-per-address-per-second",
-        long = "limits-new-per-address-per-second",
+        id = "limits.pending-handshakes-per-address",
+        long = "limits-pending-handshakes-per-address",
         value_name = "COUNT",
-        default_value_t = 50
+        default_value = "256",
+        value_parser = units::positive()
     )]
-    pub new_per_address_per_second: u32,
+    pub pending_handshakes_per_address: u32,
 
-    /// New sockets of one address that may come at once
+    /// Rate limit on new WebSockets per client address. Further ones get HTTP 429
     #[arg(
-        id = "limits.new-per-address-burst",
-        long = "limits-new-per-address-burst",
+        id = "limits.new-sockets-per-second",
+        long = "limits-new-sockets-per-second",
         value_name = "COUNT",
-        default_value_t = 256
+        default_value = "50",
+        value_parser = units::positive()
     )]
-    pub new_per_address_burst: u32,
+    pub new_sockets_per_second: u32,
 
-    /// Bytes a second read from one socket, in the long run. Over it the socket is not read
-    /// for a while
+    /// New WebSockets that one client address may open in a burst
+    #[arg(
+        id = "limits.new-sockets-burst",
+        long = "limits-new-sockets-burst",
+        value_name = "COUNT",
+        default_value = "256",
+        value_parser = units::positive()
+    )]
+    pub new_sockets_burst: u32,
+
+    /// Rate limit on the bytes read from one WebSocket, enforced by backpressure
     #[arg(
         id = "limits.read-bytes-per-second",
         long = "limits-read-bytes-per-second",
-        value_name = "BYTES",
-        default_value_t = 4_194_304
+        value_name = "SIZE",
+        default_value = "4MiB",
+        value_parser = units::size(KIB..=MAX_READ_BYTES)
     )]
-    pub read_bytes_per_second: u32,
+    pub read_bytes_per_second: u64,
 
-    /// Bytes of one socket that may be read at once
+    /// Bytes that one WebSocket may send in a burst
     #[arg(
         id = "limits.read-bytes-burst",
         long = "limits-read-bytes-burst",
-        value_name = "BYTES",
-        default_value_t = 33_554_432
+        value_name = "SIZE",
+        default_value = "32MiB",
+        value_parser = units::size(KIB..=MAX_READ_BYTES)
     )]
-    pub read_bytes_burst: u32,
+    pub read_bytes_burst: u64,
 
-    /// Messages a second read from one socket, in the long run. Over it the socket is not
-    /// read for a while
+    /// Rate limit on the messages read from one WebSocket, enforced by backpressure
     #[arg(
         id = "limits.read-messages-per-second",
         long = "limits-read-messages-per-second",
         value_name = "COUNT",
-        default_value_t = 200
+        default_value = "200",
+        value_parser = units::positive()
     )]
     pub read_messages_per_second: u32,
 
-    /// Messages of one socket that may be read at once
+    /// Messages that one WebSocket may send in a burst
     #[arg(
         id = "limits.read-messages-burst",
         long = "limits-read-messages-burst",
         value_name = "COUNT",
-        default_value_t = 10_000
+        default_value = "10000",
+        value_parser = units::positive()
     )]
     pub read_messages_burst: u32,
 
-    /// Bytes of all messages in memory, in and out. Over it sockets are not read, upgrades
-    /// get `503`, and sockets are ended for what their peers don't finish or don't take
-    #[arg(id = "limits.message-memory-bytes", long = "limits-message-memory-bytes", value_name = "BYTES", default_value_t = 1_073_741_824, value_parser = clap::value_parser!(u64).range(..=GREATEST_INTEGER))]
-    pub message_memory_bytes: u64,
+    /// Memory budget for buffered inbound and outbound messages. Above it, reading pauses, new
+    /// WebSockets get HTTP 503, and peers with incomplete or unread messages are disconnected
+    #[arg(
+        id = "limits.message-memory",
+        long = "limits-message-memory",
+        value_name = "SIZE",
+        default_value = "1GiB",
+        value_parser = units::budget()
+    )]
+    pub message_memory: u64,
 
-    /// The same for the sockets of one address
-    #[arg(id = "limits.message-memory-per-address-bytes", long = "limits-message-memory-per-address-bytes", value_name = "BYTES", default_value_t = 134_217_728, value_parser = clap::value_parser!(u64).range(..=GREATEST_INTEGER))]
-    pub message_memory_per_address_bytes: u64,
+    /// Memory budget for the buffered messages of one client address
+    #[arg(
+        id = "limits.message-memory-per-address",
+        long = "limits-message-memory-per-address",
+        value_name = "SIZE",
+        default_value = "128MiB",
+        value_parser = units::budget()
+    )]
+    pub message_memory_per_address: u64,
 
-    /// Threads that check handshakes' signatures
+    /// Threads that verify handshake signatures
     #[arg(
         id = "limits.signature-threads",
         long = "limits-signature-threads",
-        value_name = "THREADS",
-        default_value_t = 2
+        value_name = "COUNT",
+        default_value = "2",
+        value_parser = units::positive()
     )]
     pub signature_threads: u32,
 
-    /// Handshakes that may wait for that. Over it upgrades get `503`
+    /// Maximum handshakes queued for signature verification. Further WebSockets get HTTP 503
     #[arg(
         id = "limits.signature-queue",
         long = "limits-signature-queue",
         value_name = "COUNT",
-        default_value_t = 1_024
+        default_value = "1024",
+        value_parser = units::positive()
     )]
     pub signature_queue: u32,
 
-    /// Seconds the headers of a request may take to arrive. Over it: `408`
+    /// Timeout for receiving the headers of an HTTP request, which then gets HTTP 408
     #[arg(
-        id = "limits.header-seconds",
-        long = "limits-header-seconds",
-        value_name = "SECONDS",
-        default_value_t = 10
+        id = "limits.header-timeout",
+        long = "limits-header-timeout",
+        value_name = "DURATION",
+        default_value = "10s",
+        value_parser = units::timeout()
     )]
-    pub header_seconds: u32,
+    pub header_timeout: Duration,
 
-    /// Seconds from the challenge to the whole hello. Over it: closed with `4008`
+    /// Timeout for a device to answer the handshake challenge; then the WebSocket is closed with
+    /// code 4008
     #[arg(
-        id = "limits.hello-seconds",
-        long = "limits-hello-seconds",
-        value_name = "SECONDS",
-        default_value_t = 10
+        id = "limits.handshake-timeout",
+        long = "limits-handshake-timeout",
+        value_name = "DURATION",
+        default_value = "10s",
+        value_parser = units::timeout()
     )]
-    pub hello_seconds: u32,
+    pub handshake_timeout: Duration,
 
-    /// Seconds beyond `lease-seconds` that a handshake waits for its space's worker before it is
-    /// closed with `1013`
+    /// How long beyond `lease-ttl` a handshake waits for its space's worker; then the WebSocket is
+    /// closed with code 1013
     #[arg(
-        id = "limits.hold-seconds",
-        long = "limits-hold-seconds",
-        value_name = "SECONDS",
-        default_value_t = 45
+        id = "limits.failover-grace",
+        long = "limits-failover-grace",
+        value_name = "DURATION",
+        default_value = "45s",
+        value_parser = units::timeout()
     )]
-    pub hold_seconds: u32,
+    pub failover_grace: Duration,
 
-    /// Seconds between two pings. A socket silent for two of them is ended
+    /// Interval between WebSocket pings. A peer that is silent for two intervals is disconnected
     #[arg(
-        id = "limits.ping-seconds",
-        long = "limits-ping-seconds",
-        value_name = "SECONDS",
-        default_value_t = 20
+        id = "limits.ping-interval",
+        long = "limits-ping-interval",
+        value_name = "DURATION",
+        default_value = "20s",
+        value_parser = units::timeout()
     )]
-    pub ping_seconds: u32,
+    pub ping_interval: Duration,
 
-    /// Seconds a message may take to arrive, from its first byte; each 64 KiB that came
-    /// adds one. Over it the connection is ended
+    /// Timeout for receiving one message, extended by 1s for every 64KiB received; then the peer is
+    /// disconnected
     #[arg(
-        id = "limits.arrival-seconds",
-        long = "limits-arrival-seconds",
-        value_name = "SECONDS",
-        default_value_t = 120
+        id = "limits.receive-timeout",
+        long = "limits-receive-timeout",
+        value_name = "DURATION",
+        default_value = "2m",
+        value_parser = units::timeout()
     )]
-    pub arrival_seconds: u32,
+    pub receive_timeout: Duration,
 
-    /// Seconds a peer may take nothing while something waits for it; each 4 KiB it takes give
-    /// one back. Over it the connection is ended
+    /// Timeout for a peer to read its pending messages; then it is disconnected. Every 4KiB that it
+    /// reads restores 1s
     #[arg(
-        id = "limits.stalled-seconds",
-        long = "limits-stalled-seconds",
-        value_name = "SECONDS",
-        default_value_t = 60
+        id = "limits.send-timeout",
+        long = "limits-send-timeout",
+        value_name = "DURATION",
+        default_value = "1m",
+        value_parser = units::timeout()
     )]
-    pub stalled_seconds: u32,
+    pub send_timeout: Duration,
 
-    /// Seconds everything may take to end when the host stops
+    /// Timeout for closing client connections at shutdown
     #[arg(
-        id = "limits.drain-seconds",
-        long = "limits-drain-seconds",
-        value_name = "SECONDS",
-        default_value_t = 10
+        id = "limits.drain-timeout",
+        long = "limits-drain-timeout",
+        value_name = "DURATION",
+        default_value = "10s",
+        value_parser = units::timeout()
     )]
-    pub drain_seconds: u32,
+    pub drain_timeout: Duration,
 }
-
-/// The greatest integer TOML has.
-pub(super) const GREATEST_INTEGER: u64 = i64::MAX as u64;

@@ -1,42 +1,45 @@
-//! Putting the settings together, and where each comes from.
+//! Merges the file, the environment and the flags, and records the source of each value.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::path::PathBuf;
 
-use axum::http::HeaderName;
+use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, FromArgMatches};
 use store::postgres::has_password;
-use toml::{Table, Value};
 
-use super::environment::{Environment, FILE_VARIABLE};
+use super::environment::Environment;
 use super::error::ConfigError;
 use super::settings::Config;
 use super::{file, keys};
-use crate::telemetry;
 
-/// The flags of every command that needs the configuration.
-///
-/// Only a description for clap: what is in force comes from [`Loaded::load`].
+/// Settings for which an empty value is meaningful.
+const MAY_BE_EMPTY: [&str; 2] = ["hosting.price", "hosting.terms"];
+/// Settings for which almost any text is valid and selects different data.
+const LOCATIONS: [&str; 4] = ["data", "host-key", "bucket.folder", "bucket.url"];
+const PLACEHOLDERS: [&str; 5] = ["$(", "${", "{{", "<no value>", "<nil>"];
+const EMPTY: &str = "the value is empty; set one, or remove the setting";
+
+/// Declares the settings' flags on a command. Read the values with [`Loaded::load`].
 #[derive(Clone, Debug, Args)]
 pub struct ConfigArgs {
-    /// Configuration file, in TOML [env: HOLDFAST_CONFIG]
+    /// Configuration file in TOML [env: HOLDFAST_CONFIG]
     #[arg(id = "config", long = "config", value_name = "FILE")]
-    pub config: Option<PathBuf>,
+    config: Option<PathBuf>,
 
-    /// The flags of the settings.
     #[command(flatten)]
-    pub settings: Config,
+    settings: Config,
 }
 
-/// Where a setting's value comes from, weakest first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// The source of a setting's value, in rising order of precedence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// Nowhere: it is the program's own.
+    /// The built-in default.
     Default,
     /// The configuration file.
     File,
-    /// A variable that begins with `HOLDFAST_`.
+    /// A `HOLDFAST_` variable.
     Environment,
     /// The command line.
     Flag,
@@ -46,33 +49,32 @@ impl Source {
     /// This source, with the name that `key` has in it.
     pub(super) fn describe(self, key: &str) -> String {
         match self {
-            Self::Environment => format!("{self}: {}", keys::variable(key)),
-            Self::Flag => format!("{self}: {}", keys::flag(key)),
-            Self::Default | Self::File => self.to_string(),
+            Self::Default => "default".to_owned(),
+            Self::File => "file".to_owned(),
+            Self::Environment => format!("environment: {}", keys::variable(key)),
+            Self::Flag => format!("flag: {}", keys::flag(key)),
+        }
+    }
+
+    pub(super) fn invalid(self, key: &str, reason: impl Into<String>) -> ConfigError {
+        ConfigError::Invalid {
+            key: key.to_owned(),
+            origin: self.describe(key),
+            reason: reason.into(),
         }
     }
 }
 
-impl std::fmt::Display for Source {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(match self {
-            Self::Default => "default",
-            Self::File => "file",
-            Self::Environment => "environment",
-            Self::Flag => "flag",
-        })
-    }
-}
-
-/// The settings in force.
+/// The effective settings and their sources.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// The settings themselves.
+    /// The effective settings.
     pub config: Config,
-    /// The file that was read, if one was named.
+    /// The configuration file, if any.
     pub file: Option<PathBuf>,
-    pub(super) sources: BTreeMap<String, Source>,
-    /// Variables beginning with `HOLDFAST_` that are no settings.
+    /// Omits settings that have their default.
+    sources: BTreeMap<String, Source>,
+    /// `HOLDFAST_` variables that were ignored because they resemble no setting.
     pub unknown_variables: Vec<String>,
 }
 
@@ -81,245 +83,122 @@ impl Default for Loaded {
         Self {
             config: defaults(),
             file: None,
-            sources: keys::all()
-                .into_iter()
-                .map(|key| (key, Source::Default))
-                .collect(),
+            sources: BTreeMap::new(),
             unknown_variables: Vec::new(),
         }
     }
 }
 
 impl Loaded {
-    /// Reads the configuration: `matches` are those of a command with [`ConfigArgs`].
+    /// Loads the configuration. `matches` belong to a command with [`ConfigArgs`].
     ///
     /// # Errors
-    ///
-    /// Anything that is not understood, and any value out of range, named by its
-    /// key and by where it stands.
+    /// The file is unreadable, or a setting is unknown or invalid.
     pub fn load(matches: &ArgMatches, environment: &Environment) -> Result<Self, ConfigError> {
-        let arguments = ConfigArgs::from_arg_matches(matches)?;
-        let known = keys::all();
-        let mut table = to_table(&arguments.settings);
-
-        let from_environment = || environment.get(FILE_VARIABLE).map(PathBuf::from);
-        let path = arguments.config.or_else(from_environment);
-        if path
-            .as_ref()
-            .is_some_and(|path| path.as_os_str().is_empty())
-        {
-            return Err(ConfigError::Variable {
-                variable: FILE_VARIABLE.to_owned(),
-                reason: "it is set but empty; name a file, or unset it".to_owned(),
-            });
-        }
+        let unknown_variables = environment.unknown()?;
+        let path = matches.get_one::<PathBuf>("config").cloned();
+        let path = path.or_else(|| environment.get("config").map(PathBuf::from));
         let in_file = match &path {
-            Some(path) => file::read(path, &known, &to_table(&defaults()))?,
+            Some(path) if path.as_os_str().is_empty() => {
+                return Err(Source::Environment.invalid("config", EMPTY));
+            }
+            Some(path) => file::read(path)?,
             None => BTreeMap::new(),
         };
 
-        let mut sources = BTreeMap::new();
-        for key in &known {
-            // Read even where a flag is stronger, so that a bad value never goes unseen.
-            let variable = environment.value(key)?;
-            let (source, value) = if matches.value_source(key) == Some(ValueSource::CommandLine) {
-                (Source::Flag, None)
-            } else if let Some(value) = variable {
-                (Source::Environment, Some(value))
-            } else if let Some(value) = in_file.get(key) {
-                (Source::File, Some(value.clone()))
-            } else {
-                (Source::Default, None)
-            };
-            sources.insert(key.clone(), source);
-            if let Some(value) = value {
-                keys::set(&mut table, key, value);
+        let mut command = keys::command();
+        let (mut flags, mut sources) = (Vec::new(), BTreeMap::new());
+        for key in keys::all() {
+            let on_command_line = matches
+                .get_raw(&key)
+                .filter(|_| matches.value_source(&key) == Some(ValueSource::CommandLine))
+                .map(|values| values.collect::<Vec<_>>().join(OsStr::new(",")));
+            let mut effective = None;
+            for (source, value) in [
+                (Source::File, in_file.get(&key).map(OsStr::new)),
+                (Source::Environment, environment.get(&key)),
+                (Source::Flag, on_command_line.as_deref()),
+            ] {
+                let Some(value) = value else { continue };
+                let text = value.to_str();
+                let text = text.ok_or_else(|| source.invalid(&key, "expected UTF-8"))?;
+                // Overridden values are parsed too, so that a bad one does not go unnoticed.
+                let flag = format!("{}={text}", keys::flag(&key));
+                if let Err(error) = command.try_get_matches_from_mut([&flag]) {
+                    let is_empty = text.trim().is_empty();
+                    let reason = if is_empty {
+                        EMPTY.to_owned()
+                    } else {
+                        reason(&error)
+                    };
+                    return Err(source.invalid(&key, reason));
+                }
+                effective = Some((source, text, flag));
+            }
+            if let Some((source, text, flag)) = effective {
+                check(&key, text, source).map_err(|reason| source.invalid(&key, reason))?;
+                flags.push(flag);
+                sources.insert(key, source);
             }
         }
-        check_filled(&table, &sources)?;
-        check_ranges(&table, &sources)?;
-        check_texts(&table, &sources)?;
 
-        // Every value has been tried by itself, so this fails for no input.
-        let mut config = table
-            .try_into::<Config>()
-            .map_err(|error| ConfigError::OutOfRange {
-                key: "configuration".to_owned(),
-                from: "all together".to_owned(),
-                expected: "settings that fit together".to_owned(),
-                got: error.message().to_owned(),
-            })?;
-        config.apply_hosting_defaults(|key| sources.get(key) == Some(&Source::Default));
-        config.apply_cluster_defaults(|key| sources.get(key) == Some(&Source::Default));
+        let mut config = Config::from_arg_matches(&command.try_get_matches_from(flags)?)?;
+        config.apply_hosting_defaults(|key| !sources.contains_key(key));
+        config.apply_cluster_defaults(|key| !sources.contains_key(key));
         Ok(Self {
             config,
             file: path,
             sources,
-            unknown_variables: environment.unknown(&known)?,
+            unknown_variables,
         })
     }
 
-    /// Where the value of a setting comes from; `None` for what is no setting's key.
-    pub fn source(&self, key: &str) -> Option<Source> {
-        self.sources.get(key).copied()
+    /// The source of the setting's value.
+    pub fn source(&self, key: &str) -> Source {
+        self.sources.get(key).copied().unwrap_or(Source::Default)
     }
 }
 
-/// The settings where nothing is set.
+/// The built-in defaults.
 pub(super) fn defaults() -> Config {
-    let command = Config::augment_args(clap::Command::new("defaults").no_binary_name(true));
-    let matches = command.get_matches_from(std::iter::empty::<&str>());
-    match Config::from_arg_matches(&matches) {
-        Ok(config) => config,
-        // Every setting has a default or is optional.
-        Err(error) => error.exit(),
-    }
+    let matches = keys::command().get_matches_from(std::iter::empty::<&str>());
+    // Cannot fail: every setting has a default or is optional.
+    Config::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
 }
 
-/// The settings as the file would have them. (Integers beyond TOML's are refused
-/// by their flags, so every configuration has a table.)
-pub(super) fn to_table(config: &Config) -> Table {
-    Table::try_from(config).unwrap_or_default()
-}
-
-/// Settings for which an empty value is meaningful.
-const MAY_BE_EMPTY: [&str; 2] = ["hosting.price", "hosting.terms"];
-/// Settings for which almost any text is valid and selects different data.
-const LOCATIONS: [&str; 4] = ["data", "host-key", "bucket.folder", "bucket.url"];
-
-pub(super) fn is_blank(value: &Value) -> bool {
-    match value {
-        Value::String(text) => text.trim().is_empty(),
-        Value::Array(values) => values.iter().all(is_blank),
-        _ => false,
-    }
-}
-
-/// Refuses the values that a template leaves when its input is missing. Falling back to the
-/// default would select other data, or less safety.
-fn check_filled(table: &Table, sources: &BTreeMap<String, Source>) -> Result<(), ConfigError> {
-    for (key, source) in sources {
-        let Some(value) = keys::get(table, key).filter(|_| *source != Source::Default) else {
-            continue;
-        };
-        let location = value.as_str().filter(|_| LOCATIONS.contains(&key.as_str()));
-        let location = location.unwrap_or_default();
-        let placeholders = ["$(", "${", "{{", "<no value>", "<nil>"];
-        let problem = if is_blank(value) && !MAY_BE_EMPTY.contains(&key.as_str()) {
-            "is set but empty"
-        } else if placeholders.iter().any(|text| location.contains(text)) {
-            "contains an unexpanded placeholder"
-        } else if location != location.trim() {
-            "begins or ends with whitespace"
-        } else {
-            continue;
-        };
-        return Err(ConfigError::Unfilled {
-            key: key.clone(),
-            from: source.describe(key),
-            problem,
-        });
-    }
-    Ok(())
-}
-
-const LEAST_LEASE_SECONDS: i64 = 5;
-/// At least one beside those reserved for leases and notifications.
-const CONNECTIONS: std::ops::RangeInclusive<i64> =
-    store::postgres::RESERVED_CONNECTIONS as i64 + 1..=1_000;
-const SEGMENT_BYTES: std::ops::RangeInclusive<i64> = 4_096..=67_108_864;
-
-/// All numbers we have but one count something there must be at least one of.
-fn check_ranges(table: &Table, sources: &BTreeMap<String, Source>) -> Result<(), ConfigError> {
-    for (key, source) in sources {
-        let Some(Value::Integer(got)) = keys::get(table, key) else {
-            continue;
-        };
-        let range = match key.as_str() {
-            "lease-seconds" => LEAST_LEASE_SECONDS..=i64::MAX,
-            "bucket.segment-bytes" => SEGMENT_BYTES,
-            "store.connections" => CONNECTIONS,
-            "bucket.pull-seconds" => 0..=i64::MAX,
-            _ => 1..=i64::MAX,
-        };
-        if range.contains(got) {
-            continue;
+/// Rejects secrets outside the environment, and the values that a template leaves when its input is
+/// missing. Falling back to the default would select other data or be less safe.
+fn check(key: &str, text: &str, source: Source) -> Result<(), &'static str> {
+    let is_empty = text.split(',').all(|item| item.trim().is_empty());
+    let is_location = LOCATIONS.contains(&key);
+    let is_exposed = source != Source::Environment;
+    Err(match key {
+        _ if is_empty && !MAY_BE_EMPTY.contains(&key) => EMPTY,
+        _ if is_location && PLACEHOLDERS.iter().any(|it| text.contains(it)) => {
+            "the value contains an unexpanded placeholder"
         }
-        let expected = match *range.end() {
-            i64::MAX => format!("at least {}", range.start()),
-            end => format!("{} to {end}", range.start()),
-        };
-        return Err(ConfigError::OutOfRange {
-            key: key.clone(),
-            from: source.to_string(),
-            expected,
-            got: got.to_string(),
-        });
-    }
-    Ok(())
+        _ if is_location && text != text.trim() => "the value begins or ends with whitespace",
+        "store.url" if is_exposed && has_password(text) => {
+            "other users could read the password; use HOLDFAST_STORE_URL, `store.url-file` or a \
+             Postgres password file"
+        }
+        "bucket.secret" if is_exposed => {
+            "other users could read the secret; use HOLDFAST_BUCKET_SECRET or `bucket.secret-file`"
+        }
+        _ => return Ok(()),
+    })
 }
 
-/// Texts that have to be more than texts.
-fn check_texts(table: &Table, sources: &BTreeMap<String, Source>) -> Result<(), ConfigError> {
-    let is_filter = |text: &str| telemetry::parse_filter(text).is_ok();
-    let is_header = |text: &str| text.parse::<HeaderName>().is_ok();
-    let check =
-        |key: &str, expected: &str, is_good: &dyn Fn(&str) -> bool| match keys::get(table, key) {
-            Some(Value::String(text)) if !is_good(text) => Err(ConfigError::OutOfRange {
-                key: key.to_owned(),
-                from: sources.get(key).map(Source::to_string).unwrap_or_default(),
-                expected: expected.to_owned(),
-                got: format!("`{text}`"),
-            }),
-            _ => Ok(()),
-        };
-    check(
-        "log.filter",
-        "a filter such as `info` or `warn,worker=debug`",
-        &is_filter,
-    )?;
-    check("proxy.header", "the name of a header", &is_header)?;
-    check(
-        "admin-url",
-        "a URL such as `http://10.0.0.5:4442`",
-        &|text| {
-            text.is_empty()
-                || reqwest::Url::parse(text)
-                    .is_ok_and(|url| matches!(url.scheme(), "http" | "https"))
-        },
-    )?;
-    check_secrets(table, sources)
-}
-
-/// A secret in the file or on the command line is read by more people than it is for.
-fn check_secrets(table: &Table, sources: &BTreeMap<String, Source>) -> Result<(), ConfigError> {
-    let check = |key: &str, is_secret: fn(&str) -> bool, expected: &str, got: &str| match (
-        keys::get(table, key),
-        sources.get(key),
+/// The cause of a parse error, without clap's mention of a flag.
+fn reason(error: &clap::Error) -> String {
+    match (
+        std::error::Error::source(error),
+        error.get(ContextKind::ValidValue),
     ) {
-        (Some(Value::String(text)), Some(source @ (Source::File | Source::Flag)))
-            if is_secret(text) =>
-        {
-            Err(ConfigError::OutOfRange {
-                key: key.to_owned(),
-                from: source.to_string(),
-                expected: expected.to_owned(),
-                got: got.to_owned(),
-            })
+        (Some(cause), _) => cause.to_string(),
+        (_, Some(ContextValue::Strings(valid))) if !valid.is_empty() => {
+            format!("expected one of {}", valid.join(", "))
         }
-        _ => Ok(()),
-    };
-    check(
-        "store.url",
-        has_password,
-        "an address without a password (it goes into the environment, the file that \
-         `store.url-file` names, or Postgres' password file)",
-        "one with a password",
-    )?;
-    check(
-        "bucket.secret",
-        |text| !text.is_empty(),
-        "nothing (it goes into the environment or the file that `bucket.secret-file` names)",
-        "a secret",
-    )
+        _ => error.kind().to_string(),
+    }
 }

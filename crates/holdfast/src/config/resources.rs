@@ -1,14 +1,14 @@
 //! The memory, CPUs and file descriptors that the process may use, and the defaults derived from
 //! them.
 
+use bytesize::MIB;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
 
 use super::cluster::Role;
+use super::components::saturate;
 use super::load::{Loaded, Source};
 use super::settings::{Config, cores};
-
-const MIB: u64 = 1 << 20;
 
 /// Memory outside all budgets: code, stacks, database caches and background jobs.
 const BASE_MEMORY: u64 = 50 * MIB;
@@ -101,7 +101,7 @@ struct Budget {
 
 const BUDGETS: [Budget; 7] = [
     Budget {
-        key: "limits.message-memory-bytes",
+        key: "limits.message-memory",
         // Parsing grows a message up to five times; denser JSON has a budget of the same size.
         worker_bytes: 6,
         front_bytes: 0,
@@ -109,38 +109,38 @@ const BUDGETS: [Budget; 7] = [
         link_bytes: 2,
         floor: MIN_MESSAGE_MEMORY,
         percent: 40,
-        get: |config| config.limits.message_memory_bytes,
-        set: |config, value| config.limits.message_memory_bytes = value,
+        get: |config| config.limits.message_memory,
+        set: |config, value| config.limits.message_memory = value,
     },
     Budget {
-        key: "space-memory-bytes",
+        key: "space-memory",
         worker_bytes: 1,
         front_bytes: 0,
         link_bytes: 0,
         floor: 8 * MIB,
         percent: 22,
-        get: |config| config.space_memory_bytes,
-        set: |config, value| config.space_memory_bytes = value,
+        get: |config| config.space_memory,
+        set: |config, value| config.space_memory = value,
     },
     Budget {
-        key: "files.memory-bytes",
+        key: "files.upload-memory",
         worker_bytes: 1,
         front_bytes: 0,
         link_bytes: 0,
         floor: 10 * MIB,
         percent: 6,
-        get: |config| config.files.memory_bytes,
-        set: |config, value| config.files.memory_bytes = value,
+        get: |config| config.files.upload_memory,
+        set: |config, value| config.files.upload_memory = value,
     },
     Budget {
-        key: "files.cache-bytes",
+        key: "files.cache-size",
         worker_bytes: 1,
         front_bytes: 0,
         link_bytes: 0,
         floor: MIB,
         percent: 2,
-        get: |config| config.files.cache_bytes,
-        set: |config, value| config.files.cache_bytes = value,
+        get: |config| config.files.cache_size,
+        set: |config, value| config.files.cache_size = value,
     },
     Budget {
         key: "limits.sockets",
@@ -188,10 +188,6 @@ fn budgets(config: &Config) -> impl Iterator<Item = (&'static Budget, u64)> + us
     all.filter(|(_, bytes)| *bytes > 0)
 }
 
-fn saturate(value: u64) -> u32 {
-    u32::try_from(value).unwrap_or(u32::MAX)
-}
-
 /// Bytes needed when every budget has the given value and is fully used.
 fn memory_needed(config: &Config, value: impl Fn(&Budget) -> u64) -> u64 {
     let bytes = budgets(config).map(|(budget, unit)| value(budget).saturating_mul(unit));
@@ -223,7 +219,7 @@ impl Loaded {
     }
 
     fn is_default(&self, key: &str) -> bool {
-        self.source(key) == Some(Source::Default)
+        self.source(key) == Source::Default
     }
 
     fn fit_memory(&mut self, limit: u64) {
@@ -294,17 +290,16 @@ impl Loaded {
             let limits = &mut self.config.limits;
             limits.sockets_per_address = limits.sockets_per_address.min(limits.sockets / 4 * 3);
         }
-        if self.is_default("limits.message-memory-per-address-bytes") {
+        if self.is_default("limits.message-memory-per-address") {
             let limits = &mut self.config.limits;
-            let share = MIN_MESSAGE_MEMORY.max(limits.message_memory_bytes / 2);
-            limits.message_memory_per_address_bytes =
-                limits.message_memory_per_address_bytes.min(share);
+            let share = MIN_MESSAGE_MEMORY.max(limits.message_memory / 2);
+            limits.message_memory_per_address = limits.message_memory_per_address.min(share);
         }
         // Waiting versions are in the database, but their index is in memory.
-        if self.is_default("sync.waiting-bytes-per-space") {
-            let share = saturate(MIN_MESSAGE_MEMORY.max(self.config.space_memory_bytes));
+        if self.is_default("sync.waiting-quota-per-space") {
+            let share = MIN_MESSAGE_MEMORY.max(self.config.space_memory);
             let sync = &mut self.config.sync;
-            sync.waiting_bytes_per_space = sync.waiting_bytes_per_space.min(share);
+            sync.waiting_quota_per_space = sync.waiting_quota_per_space.min(share);
         }
     }
 
@@ -369,7 +364,7 @@ mod tests {
         for (mib, cpus) in [(192, 1), (256, 128), (512, 2), (2_048, 64), (8_192, 4)] {
             let (config, problems) = fit(&[], mib, 1 << 20, cpus);
             assert_eq!(problems, "");
-            assert!(config.limits.message_memory_per_address_bytes > 16 * MIB);
+            assert!(config.limits.message_memory_per_address > 16 * MIB);
             assert!(config.limits.sockets_per_address < config.limits.sockets);
         }
         // The link's queues need more.
@@ -391,7 +386,7 @@ mod tests {
         });
         assert!(front.limits.sockets > 2 * all.limits.sockets);
         assert!(front.store.connections < all.store.connections);
-        assert!(worker.space_memory_bytes > all.space_memory_bytes);
+        assert!(worker.space_memory > all.space_memory);
         assert_eq!(fit(&["--role=worker"], 4_096, 256, 2).1, "");
     }
 
@@ -408,11 +403,11 @@ mod tests {
 
     #[test]
     fn explicit_settings_shrink_the_defaults_and_are_reported_if_too_large() {
-        let flags = ["--space-memory-bytes=700000000", "--verify-threads=4"];
+        let flags = ["--space-memory=700000000", "--verify-threads=4"];
         assert_eq!(fit(&flags, 1_024, 1 << 20, 4).1, "");
         let (config, problems) = fit(&flags, 512, 1 << 20, 2);
-        assert_eq!(config.space_memory_bytes, 700_000_000);
-        assert!(problems.contains("lower `space-memory-bytes`") && problems.contains("at most 2"));
+        assert_eq!(config.space_memory, 700_000_000);
+        assert!(problems.contains("lower `space-memory`") && problems.contains("at most 2"));
     }
 
     #[test]

@@ -1,29 +1,36 @@
-//! The settings, but for the limits.
+//! The top-level settings, and the tables `[proxy]` and `[log]`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use axum::http::HeaderName;
+use serde::Serialize;
 
 use super::bucket::BucketConfig;
 use super::cluster::{LinkConfig, Role};
 use super::files::FilesConfig;
 use super::hosting::HostingConfig;
-use super::limits::{GREATEST_INTEGER, LimitsConfig};
+use super::limits::LimitsConfig;
 use super::store::StoreConfig;
 use super::sync::SyncConfig;
+use super::units;
+use crate::telemetry;
 
 pub(super) const DEFAULT_DATA: &str = "./holdfast-data";
 
-/// All settings of `holdfast serve`.
-///
-/// A relative path is relative to the folder the program is started in, in the
-/// file too.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+/// All settings. Relative paths, also those in the file, start at the working directory.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct Config {
     /// Components that this process runs. `front` and `worker` need Postgres
-    #[arg(id = "role", long = "role", value_name = "ROLE", value_enum, default_value_t = Role::All)]
+    #[arg(
+        id = "role",
+        long = "role",
+        value_name = "ROLE",
+        default_value = "all",
+        value_enum
+    )]
     pub role: Role,
 
     /// Folder for the SQLite database, the bucket and the host key; created if missing. The default
@@ -36,7 +43,7 @@ pub struct Config {
     )]
     pub data: PathBuf,
 
-    /// Address and port that devices connect to
+    /// IP address and port that devices connect to
     #[arg(
         id = "listen",
         long = "listen",
@@ -45,7 +52,7 @@ pub struct Config {
     )]
     pub listen: SocketAddr,
 
-    /// Address and port of metrics and health, for the operator only
+    /// IP address and port for /metrics, /live and /ready. Do not expose it publicly
     #[arg(
         id = "metrics-listen",
         long = "metrics-listen",
@@ -54,8 +61,8 @@ pub struct Config {
     )]
     pub metrics_listen: SocketAddr,
 
-    /// Address and port of the admin API. Commands find it through the data folder. Without a data
-    /// folder, the default port is 4442
+    /// IP address and port of the admin API. Port 0 picks a free port, which commands find in the
+    /// data folder. Without a data folder, the default port is 4442
     #[arg(
         id = "admin-listen",
         long = "admin-listen",
@@ -71,7 +78,8 @@ pub struct Config {
         long = "admin-url",
         value_name = "URL",
         default_value = "",
-        hide_default_value = true
+        hide_default_value = true,
+        value_parser = parse_admin_url
     )]
     pub(crate) admin_url: String,
 
@@ -85,50 +93,63 @@ pub struct Config {
     )]
     pub(crate) admin_token_file: String,
 
-    /// File with the seed of the host key. Its key is the host: keep a copy of it
-    /// apart from database and bucket [default: host.key in the data folder]
+    /// File with the host key, the identity that devices pin. Back it up separately from the
+    /// database and the bucket [default: host.key in the data folder]
     #[arg(id = "host-key", long = "host-key", value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) host_key: Option<PathBuf>,
 
-    /// Whether the handshake names a private space's current public read key. This lets devices
-    /// reconnect after missed key changes, but shows anyone who knows the space's id that it is
-    /// hosted here and when its key changes
+    /// Send a private space's current public read key in the handshake. This lets devices reconnect
+    /// after missed key changes, but shows anyone who knows the space's id that it is hosted here
+    /// and when its key changes
     #[arg(
         id = "challenge-read-key",
         long = "challenge-read-key",
-        value_name = "BOOLEAN",
-        action = clap::ArgAction::Set,
-        default_value_t = true
+        value_name = "BOOL",
+        default_value = "true",
+        action = clap::ArgAction::Set
     )]
     pub challenge_read_key: bool,
 
-    /// Seconds a space without peers stays open
+    /// How long a space without peers stays open
     #[arg(
-        id = "space-idle-seconds",
-        long = "space-idle-seconds",
-        value_name = "SECONDS",
-        default_value_t = 60
+        id = "space-idle-timeout",
+        long = "space-idle-timeout",
+        value_name = "DURATION",
+        default_value = "1m",
+        value_parser = units::timeout()
     )]
-    pub space_idle_seconds: u32,
+    pub space_idle_timeout: Duration,
 
-    /// Bytes that spaces in use may take in memory, all together. Over it the ones that
-    /// nobody uses are closed, and then whoever comes to another waits
-    #[arg(id = "space-memory-bytes", long = "space-memory-bytes", value_name = "BYTES", default_value_t = 536_870_912, value_parser = clap::value_parser!(u64).range(..=GREATEST_INTEGER))]
-    pub space_memory_bytes: u64,
-
-    /// Seconds a lease on a shard lasts, at least 5. It is renewed at a third of
-    /// that, and a worker that died is replaced after all of it
+    /// Memory budget for all open spaces. When it is exhausted, idle spaces are evicted, and then
+    /// devices wait for their space to open
     #[arg(
-        id = "lease-seconds",
-        long = "lease-seconds",
-        value_name = "SECONDS",
-        default_value_t = 15
+        id = "space-memory",
+        long = "space-memory",
+        value_name = "SIZE",
+        default_value = "512MiB",
+        value_parser = units::budget()
     )]
-    pub lease_seconds: u32,
+    pub space_memory: u64,
 
-    /// Threads that verify signatures and parse messages [default: one for each core]
-    #[arg(id = "verify-threads", long = "verify-threads", value_name = "THREADS")]
+    /// Lifetime of a worker's lease on a shard, at least 5s. Leases are renewed every third of it,
+    /// and a crashed worker's shards fail over when it expires
+    #[arg(
+        id = "lease-ttl",
+        long = "lease-ttl",
+        value_name = "DURATION",
+        default_value = "15s",
+        value_parser = units::seconds(5..=units::DAY)
+    )]
+    pub lease_ttl: Duration,
+
+    /// Threads that parse messages and verify their signatures [default: one per CPU]
+    #[arg(
+        id = "verify-threads",
+        long = "verify-threads",
+        value_name = "COUNT",
+        value_parser = units::positive()
+    )]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) verify_threads: Option<u32>,
 
@@ -169,62 +190,69 @@ pub struct Config {
     pub hosting: HostingConfig,
 }
 
-/// The proxy in front of the host, if there is one.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+/// Trusted reverse proxies.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct ProxyConfig {
-    /// Addresses or CIDR ranges of all trusted proxies, separated by commas. The header is
-    /// ignored on connections from other addresses [default: none, so no proxy]
+    /// IP addresses or CIDR ranges of all trusted reverse proxies, separated by commas.
+    /// `proxy.header` is ignored on connections from other addresses [default: none]
     #[arg(
         id = "proxy.addresses",
         long = "proxy-addresses",
         value_name = "ADDRESSES",
         value_delimiter = ','
     )]
-    #[serde(default)]
     pub addresses: Vec<front::ProxyRange>,
 
-    /// Header in which proxies report the client's address, such as x-forwarded-for, forwarded
-    /// or x-real-ip
+    /// Header in which trusted proxies report the client's address, such as x-forwarded-for,
+    /// forwarded or x-real-ip
     #[arg(
         id = "proxy.header",
         long = "proxy-header",
         value_name = "HEADER",
-        default_value = "x-forwarded-for"
+        default_value = "x-forwarded-for",
+        value_parser = parse_header
     )]
     pub header: String,
 }
 
-/// What is logged, and how.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+/// Log format and level.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct LogConfig {
-    /// Form of the log lines on standard error
-    #[arg(id = "log.format", long = "log-format", value_name = "FORMAT", value_enum, default_value_t = LogFormat::Text)]
+    /// Format of the log on standard error
+    #[arg(
+        id = "log.format",
+        long = "log-format",
+        value_name = "FORMAT",
+        default_value = "text",
+        value_enum
+    )]
     pub format: LogFormat,
 
-    /// What is logged, as tracing's filters have it: `info`, `warn,worker=debug`
+    /// Log level, optionally per module, such as `info` or `warn,worker=debug`
     #[arg(
         id = "log.filter",
         long = "log-filter",
         value_name = "FILTER",
-        default_value = "info"
+        default_value = "info",
+        value_parser = parse_log_filter
     )]
     pub filter: String,
 }
 
-/// Form of a log line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
+/// The format of a log line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable lines.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
 impl Config {
-    /// The file with the host key's seed.
+    /// The path of the host key file.
     pub fn host_key_file(&self) -> PathBuf {
         self.host_key
             .clone()
@@ -244,30 +272,49 @@ impl Config {
         }
     }
 
-    /// The folder that serves as the bucket, where `bucket.url` names none.
+    /// The folder that serves as the bucket if `bucket.url` is unset.
     pub fn bucket_folder(&self) -> PathBuf {
         let own = self.bucket.folder.clone();
         own.unwrap_or_else(|| self.data.join("bucket"))
     }
 
-    /// Threads that check signatures, at least 1.
+    /// The size of the verification pool, at least 1.
     pub fn verify_threads(&self) -> u32 {
         self.verify_threads.unwrap_or_else(cores)
     }
 
-    /// The same settings with nothing left to be worked out.
-    pub(super) fn spelled_out(&self) -> Self {
-        let mut spelled_out = self.clone();
-        spelled_out.host_key = Some(self.host_key_file());
+    /// A copy with the defaults that depend on other settings filled in.
+    pub(super) fn resolved(&self) -> Self {
+        let mut resolved = self.clone();
+        resolved.host_key = Some(self.host_key_file());
         if self.bucket.url.is_empty() {
-            spelled_out.bucket.folder = Some(self.bucket_folder());
+            resolved.bucket.folder = Some(self.bucket_folder());
         }
-        spelled_out.bucket.pull_seconds = Some(self.bucket.pull_seconds());
-        spelled_out.verify_threads = Some(self.verify_threads());
-        // No limit, as a number.
-        let file_bytes = self.files.bytes_per_space.unwrap_or(GREATEST_INTEGER);
-        spelled_out.files.bytes_per_space = Some(file_bytes);
-        spelled_out
+        resolved.bucket.pull_interval = Some(self.bucket.pull_interval().unwrap_or_default());
+        resolved.verify_threads = Some(self.verify_threads());
+        resolved
+    }
+}
+
+fn parse_admin_url(text: &str) -> Result<String, &'static str> {
+    let url = reqwest::Url::parse(text);
+    match text.is_empty() || url.is_ok_and(|url| matches!(url.scheme(), "http" | "https")) {
+        true => Ok(text.to_owned()),
+        false => Err("expected a URL such as http://10.0.0.5:4442"),
+    }
+}
+
+fn parse_header(text: &str) -> Result<String, &'static str> {
+    match text.parse::<HeaderName>() {
+        Ok(_) => Ok(text.to_owned()),
+        Err(_) => Err("expected a header name such as x-forwarded-for"),
+    }
+}
+
+fn parse_log_filter(text: &str) -> Result<String, &'static str> {
+    match telemetry::parse_filter(text) {
+        Ok(_) => Ok(text.to_owned()),
+        Err(_) => Err("expected a filter such as `info` or `warn,worker=debug`"),
     }
 }
 

@@ -1,24 +1,23 @@
-//! Where entries are kept: the table `[store]`.
+//! The table `[store]`: the database.
 
 use std::path::Path;
-use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use store::postgres::{OpenError, PostgresOptions};
+use serde::Serialize;
+use store::postgres::{OpenError, PostgresOptions, RESERVED_CONNECTIONS};
 
-use super::hidden::Hidden;
+use super::secret::SecretString;
 use super::settings::Config;
+use super::units;
 
 /// Default of `store.connections` for a front-end.
 pub(super) const FRONT_CONNECTIONS: u32 = 8;
 
-/// Where entries are kept, if not in the data folder.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+/// The connection to Postgres. Without a URL, the host uses SQLite.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct StoreConfig {
-    /// Address of the Postgres database to keep entries in:
-    /// postgres://user@host:port/database. A password in it is taken from the
-    /// environment only [default: none, so SQLite in the data folder]
+    /// Postgres URL: postgres://user@host:port/database. It may contain a password only if set as
+    /// HOLDFAST_STORE_URL [default: SQLite in the data folder]
     #[arg(
         id = "store.url",
         long = "store-url",
@@ -26,10 +25,10 @@ pub struct StoreConfig {
         default_value = "",
         hide_default_value = true
     )]
-    pub(crate) url: Hidden,
+    pub(crate) url: SecretString,
 
-    /// File that holds that address, with its password, instead of `store.url`
-    /// [default: none]
+    /// File with the Postgres URL, which may contain a password. Replaces `store.url` [default:
+    /// none]
     #[arg(
         id = "store.url-file",
         long = "store-url-file",
@@ -44,36 +43,37 @@ pub struct StoreConfig {
     #[arg(
         id = "store.connections",
         long = "store-connections",
-        value_name = "CONNECTIONS",
-        default_value_t = 12
+        value_name = "COUNT",
+        default_value = "12",
+        value_parser = units::count(RESERVED_CONNECTIONS + 1..=1_000)
     )]
     pub connections: u32,
 }
 
-/// Why the settings name no database.
+/// The database settings are invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreConfigError {
-    /// Two settings say where it is.
-    #[error("`store.url` and `store.url-file` are both set: expected one of them")]
+    /// The URL is given twice.
+    #[error("`store.url` and `store.url-file` are both set: remove one of them")]
     Both,
-    /// The address is none.
+    /// The URL is unreadable or malformed.
     #[error(transparent)]
     Url(#[from] OpenError),
 }
 
 impl Config {
-    /// How to reach the Postgres database; `None` where entries are in the data folder.
+    /// The Postgres connection options; `None` for SQLite.
     ///
     /// # Errors
-    /// [`StoreConfigError`].
+    /// The URL is given twice, unreadable or malformed.
     pub fn postgres(&self) -> Result<Option<PostgresOptions>, StoreConfigError> {
         let (url, file) = (&self.store.url, self.store.url_file.as_str());
         let connections = self.store.connections;
-        let lease = Duration::from_secs(self.lease_seconds.into());
+        let lease = self.lease_ttl;
         Ok(Some(match (url.is_empty(), file.is_empty()) {
             (true, true) => return Ok(None),
             (false, false) => return Err(StoreConfigError::Both),
-            (false, true) => PostgresOptions::new(url.reveal(), connections, lease)?,
+            (false, true) => PostgresOptions::new(url.expose(), connections, lease)?,
             (true, false) => PostgresOptions::from_file(Path::new(file), connections, lease)?,
         }))
     }

@@ -1,142 +1,158 @@
-//! What the host bounds for itself in syncing (04 §7.2, 08 §17.2).
+//! The table `[sync]`: rate limits and quotas of the sync protocol (04 §7.2, 08 §17.2).
+
+use std::time::Duration;
 
 use engine::EngineConfig;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
-use super::parts::count;
+use super::components::{count, micros};
+use super::units;
 
-/// The table `[sync]`. All are at least 1.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+/// Limits per device, account and space.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct SyncConfig {
-    /// Devices connected in one space. Over it the one goes that is connected longest of
-    /// those who are no members, and where there is none the newcomer is told to dial again
+    /// Maximum devices connected to one space. Above it, the longest-connected non-member is
+    /// disconnected, or else the new device is told to retry
     #[arg(
         id = "sync.peers-per-space",
         long = "sync-peers-per-space",
         value_name = "COUNT",
-        default_value_t = 1_024
+        default_value = "1024",
+        value_parser = units::positive()
     )]
     pub peers_per_space: u32,
 
-    /// How often a minute one device may connect anew to a space it is still connected to.
-    /// Over it the newcomer is told to dial again
+    /// How often per minute a device may replace its open connection to a space. Above it, the
+    /// device is told to retry
     #[arg(
-        id = "sync.replacements-per-minute",
-        long = "sync-replacements-per-minute",
+        id = "sync.reconnects-per-minute",
+        long = "sync-reconnects-per-minute",
         value_name = "COUNT",
-        default_value_t = 10
+        default_value = "10",
+        value_parser = units::positive()
     )]
-    pub replacements_per_minute: u32,
+    pub reconnects_per_minute: u32,
 
-    /// Milliseconds of work a minute for one account in a space, or one address where no account is
-    /// known: comparing what its devices hold, serving them, and checking and judging what they send.
-    /// Over it what they ask for waits
+    /// Estimated CPU time per minute for one account in one space, or for one client address if the
+    /// account is unknown. Above it, requests are throttled
     #[arg(
-        id = "sync.work-milliseconds-per-minute",
-        long = "sync-work-milliseconds-per-minute",
-        value_name = "MILLISECONDS",
-        default_value_t = 6_000
+        id = "sync.cpu-per-account",
+        long = "sync-cpu-per-account",
+        value_name = "DURATION",
+        default_value = "6s",
+        value_parser = units::cpu_time
     )]
-    pub work_milliseconds_per_minute: u32,
+    pub cpu_per_account: Duration,
 
-    /// The same for all who come from one address, in all spaces
+    /// Estimated CPU time per minute for one client address across all spaces. Above it, requests
+    /// are throttled
     #[arg(
-        id = "sync.work-milliseconds-per-address",
-        long = "sync-work-milliseconds-per-address",
-        value_name = "MILLISECONDS",
-        default_value_t = 60_000
+        id = "sync.cpu-per-address",
+        long = "sync-cpu-per-address",
+        value_name = "DURATION",
+        default_value = "1m",
+        value_parser = units::cpu_time
     )]
-    pub work_milliseconds_per_address: u32,
+    pub cpu_per_address: Duration,
 
-    /// Hellos answered per device and minute. Over the limit, only the newest is answered, late
+    /// Rate limit on `hello` messages per device. Above it, only the newest is answered, after a
+    /// delay
     #[arg(
         id = "sync.hellos-per-minute",
         long = "sync-hellos-per-minute",
         value_name = "COUNT",
-        default_value_t = 1_200
+        default_value = "1200",
+        value_parser = units::positive()
     )]
     pub hellos_per_minute: u32,
 
-    /// A device's sessions of comparing a collection a minute. More wait
+    /// Rate limit on reconciliation sessions per device. Further ones are delayed
     #[arg(
         id = "sync.sessions-per-minute",
         long = "sync-sessions-per-minute",
         value_name = "COUNT",
-        default_value_t = 10_000
+        default_value = "10000",
+        value_parser = units::positive()
     )]
     pub sessions_per_minute: u32,
 
-    /// A device's requests for versions a minute, of up to 200 versions each. More wait
+    /// Rate limit on requests for versions (up to 200 each) per device. Further ones are delayed
     #[arg(
         id = "sync.wants-per-minute",
         long = "sync-wants-per-minute",
         value_name = "COUNT",
-        default_value_t = 10_000
+        default_value = "10000",
+        value_parser = units::positive()
     )]
     pub wants_per_minute: u32,
 
-    /// A device's requests for parts of files a minute. More wait
+    /// Rate limit on requests for file parts per device. Further ones are delayed
     #[arg(
         id = "sync.file-wants-per-minute",
         long = "sync-file-wants-per-minute",
         value_name = "COUNT",
-        default_value_t = 2_000
+        default_value = "2000",
+        value_parser = units::positive()
     )]
     pub file_wants_per_minute: u32,
 
-    /// A device's notes that are checked a minute. More are dropped
+    /// Rate limit on `who` messages, which prove a device's account, per device. Further ones are
+    /// dropped
     #[arg(
         id = "sync.whos-per-minute",
         long = "sync-whos-per-minute",
         value_name = "COUNT",
-        default_value_t = 4
+        default_value = "4",
+        value_parser = units::positive()
     )]
     pub whos_per_minute: u32,
 
-    /// Malformed messages taken from one socket. One more closes it with `1008`
+    /// Malformed messages tolerated per WebSocket. The next one closes it with code 1008
     #[arg(
         id = "sync.malformed-messages",
         long = "sync-malformed-messages",
         value_name = "COUNT",
-        default_value_t = 100
+        default_value = "100",
+        value_parser = units::positive()
     )]
     pub malformed_messages: u32,
 
-    /// Database bytes per space for versions that arrived before their dependencies. Each counts
-    /// about 2 KB extra for its index entry in memory. Versions over the limit must be sent again
+    /// Database quota per space for versions that arrived before their dependencies. Each counts
+    /// about 2kB extra for its index entry in memory. Versions over the quota must be sent again
     #[arg(
-        id = "sync.waiting-bytes-per-space",
-        long = "sync-waiting-bytes-per-space",
-        value_name = "BYTES",
-        default_value_t = 536_870_912
+        id = "sync.waiting-quota-per-space",
+        long = "sync-waiting-quota-per-space",
+        value_name = "SIZE",
+        default_value = "512MiB",
+        value_parser = units::budget()
     )]
-    pub waiting_bytes_per_space: u32,
+    pub waiting_quota_per_space: u64,
 
-    /// Refusals remembered of one space, so that what was refused isn't asked for again
+    /// Refused versions cached per space, so that they are not requested again
     #[arg(
-        id = "sync.refusals-remembered",
-        long = "sync-refusals-remembered",
+        id = "sync.refusal-cache-size",
+        long = "sync-refusal-cache-size",
         value_name = "COUNT",
-        default_value_t = 10_000
+        default_value = "10000",
+        value_parser = units::positive()
     )]
-    pub refusals_remembered: u32,
+    pub refusal_cache_size: u32,
 }
 
 impl SyncConfig {
-    /// What each engine is run with.
+    /// The settings of each space's engine.
     pub(super) fn engine(&self) -> EngineConfig {
         EngineConfig {
-            work_per_minute: u64::from(self.work_milliseconds_per_minute) * 1_000,
+            work_per_minute: micros(self.cpu_per_account),
             hellos_per_minute: self.hellos_per_minute.into(),
             sessions_per_minute: self.sessions_per_minute.into(),
             wants_per_minute: self.wants_per_minute.into(),
             file_wants_per_minute: self.file_wants_per_minute.into(),
             whos_per_minute: self.whos_per_minute.into(),
             malformed_messages: self.malformed_messages,
-            waiting_bytes: count(self.waiting_bytes_per_space),
-            refusals: count(self.refusals_remembered),
-            // The rest is the protocol's, or how the work is cut.
+            waiting_bytes: count(self.waiting_quota_per_space),
+            refusals: count(self.refusal_cache_size),
             ..EngineConfig::default()
         }
     }

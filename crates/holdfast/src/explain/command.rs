@@ -16,23 +16,23 @@ use crate::pretty_json::pretty;
 /// Files that wait of which it tells.
 const MOST_FILES: usize = 100;
 
-/// Which space, and what of it.
+/// Arguments of `holdfast explain`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct ExplainArgs {
-    /// The space's id, at the host whose data folder the settings name. The host may run
+    /// Id of a hosted space. The host may be running
     #[arg(long, value_name = "ID", conflicts_with = "constitution")]
     pub space: Option<String>,
 
-    /// File with the space as its members hand it around, its constitution with its id;
-    /// its versions are then read from SEGMENTS and not from a host
+    /// JSON file with a space's id and constitution. Versions are then read from SEGMENTS instead of
+    /// the database
     #[arg(long, value_name = "FILE")]
     pub constitution: Option<PathBuf>,
 
-    /// Segment files, or folders with segments
+    /// Segment files, or folders that contain them
     #[arg(value_name = "SEGMENTS", requires = "constitution")]
     pub segments: Vec<PathBuf>,
 
-    /// The version or access change to explain; without it, the space's access history
+    /// Id of the version or access change to explain [default: the space's access history]
     #[arg(long, value_name = "ID")]
     pub id: Option<String>,
 
@@ -69,7 +69,7 @@ pub async fn run(args: &ExplainArgs, config: &Config) -> Result<Said> {
         overview.stall = source.stall().await?;
         let now = UnixTime::now().milliseconds() / 1_000;
         let files = source.files(MOST_FILES + 1).await?;
-        let most = config.files.bytes_per_space;
+        let most = config.files.quota_per_space;
         overview.files = files.map(|files| FileFacts::of(files, MOST_FILES, most, now));
         let told = match args.json {
             true => pretty(&overview.as_json()),

@@ -161,7 +161,7 @@ impl fmt::Display for Why {
             Why::Room { most } => write!(
                 f,
                 "blocked: the space is limited to {most} bytes of files \
-                 (`files.bytes-per-space`)"
+                 (`files.quota-per-space`)"
             ),
             Why::Quota { left } => write!(
                 f,

@@ -27,6 +27,7 @@ use super::runner;
 use super::schedule::Schedule;
 use super::signing::{Kind, Script, ScriptPlan};
 use super::writer::Writer;
+use crate::config::units;
 use crate::plural::count;
 use crate::private_file;
 
@@ -65,15 +66,15 @@ pub struct LoadArgs {
     /// messages per second from each [default: 4 divided by --spaces, rounded up]
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=500))]
     connections: Option<u32>,
-    /// Seconds to write for
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = value_parser!(u32).range(1..=2700))]
-    seconds: u32,
-    /// Seconds to wait for the last acknowledgements, and to retry while reading back
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = value_parser!(u32).range(..=600))]
-    grace: u32,
-    /// Bytes of text in each version's body. The envelope adds about 1,100
-    #[arg(long, value_name = "BYTES", default_value_t = 800, value_parser = value_parser!(u32).range(1..=1_000_000))]
-    bytes: u32,
+    /// How long to write, up to 45m
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = units::seconds(1..=2700))]
+    duration: Duration,
+    /// How long to wait for the last acknowledgements, and to retry while reading back
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = units::seconds(0..=600))]
+    grace: Duration,
+    /// Size of the text in each version's body, up to 1MB. The envelope adds about 1.1kB
+    #[arg(long, value_name = "SIZE", default_value = "800B", value_parser = units::size(1..=1_000_000))]
+    body_size: u64,
     /// Print one JSON object per line: one each second, then the total
     #[arg(long)]
     json: bool,
@@ -102,7 +103,7 @@ pub async fn run(
         }
         Ok(out.flush()?)
     };
-    let [duration, grace] = [args.seconds, args.grace].map(|it| Duration::from_secs(it.into()));
+    let (duration, grace) = (args.duration, args.grace);
     let report = |second| print(Line::Second(&second));
     let (mut total, mut receipts) =
         runner::run(writers, duration, grace, interrupt, report).await?;
@@ -172,7 +173,7 @@ pub async fn prepare(
     let writers: Vec<Writer> = connected.map_err(|error| {
         anyhow!(
             "a device cannot connect: {error}. Use fewer devices, or raise the host's \
-             `limits.sockets-per-address` and `limits.new-per-address-per-second`"
+             `limits.sockets-per-address` and `limits.new-sockets-per-second`"
         )
     })?;
     writeln!(notes, "Connected {}", count(writers.len() as u64, "device"))?;
@@ -237,7 +238,7 @@ async fn sign(
         let schedule = Schedule {
             rate,
             batch_size,
-            seconds: args.seconds,
+            seconds: u32::try_from(args.duration.as_secs())?,
         };
         let active = schedule.messages().min(sockets.into());
         for socket in 0..u32::try_from(active)? {
@@ -247,7 +248,7 @@ async fn sign(
                 device: account.new_device(&mut SystemRandomness)?,
                 schedule,
                 socket: (socket, sockets),
-                text_bytes: usize::try_from(args.bytes)?,
+                text_bytes: usize::try_from(args.body_size)?,
                 max_bytes: MAX_SIGNED_BYTES / (kinds * active),
             });
         }

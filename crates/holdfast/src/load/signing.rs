@@ -124,7 +124,7 @@ impl ScriptPlan {
             };
             ensure!(
                 message.len() <= MAX_MESSAGE_BYTES,
-                "expected messages of at most {MAX_MESSAGE_BYTES} bytes, got one of {}: lower --batch or --bytes",
+                "expected messages of at most {MAX_MESSAGE_BYTES} bytes, got one of {}: lower --batch or --body-size",
                 message.len()
             );
             message.shrink_to_fit();
@@ -137,7 +137,7 @@ impl ScriptPlan {
             bytes += bytes_of(&signed);
             ensure!(
                 bytes <= self.max_bytes,
-                "the pre-signed versions exceed {} bytes per device: lower the rate, --seconds or --bytes",
+                "the pre-signed versions exceed {} bytes per device: lower the rate, --duration or --body-size",
                 self.max_bytes
             );
             messages.push(signed);

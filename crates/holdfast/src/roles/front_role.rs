@@ -1,7 +1,6 @@
 //! The front-end role: the public port, routed by the shard directory.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity};
 use tokio::net::TcpListener;
@@ -28,7 +27,7 @@ impl FrontRole {
         metrics: FrontMetrics,
     ) -> FrontRole {
         let store = Arc::clone(services.database.store());
-        let lease = Duration::from_secs(config.lease_seconds.into());
+        let lease = config.lease_ttl;
         let (directory, refresher) = ShardDirectory::start(store, connector, lease).await;
         let extra_routes = services.subscriptions.clone().map(|service| {
             let routes = api::hosting::routes(service, services.key.clone(), &config.hosting.api());

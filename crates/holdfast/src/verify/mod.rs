@@ -34,7 +34,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Arguments of `holdfast verify`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct VerifyArgs {
-    /// Ids of spaces; without any, all that are held
+    /// Ids of the spaces to verify [default: all hosted spaces]
     #[arg(value_name = "SPACE")]
     pub spaces: Vec<String>,
 
@@ -273,7 +273,7 @@ impl Verifier<'_> {
 
     /// Renews a lease for as long as that works.
     async fn renew(&self, lease: &Lease) -> anyhow::Error {
-        let lasts = Duration::from_secs(self.config.lease_seconds.into());
+        let lasts = self.config.lease_ttl;
         loop {
             tokio::time::sleep(lasts / 3).await;
             if let Err(error) = self.store().renew_lease(lease, lasts).await {

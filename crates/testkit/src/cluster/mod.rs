@@ -35,14 +35,14 @@ pub const SHARDS: u32 = 64;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const DEFAULT_FLAGS: [&str; 8] = [
-    "--lease-seconds=5",
+    "--lease-ttl=5s",
     "--bucket-allow-http=true",
     "--hosting-enabled=true",
     "--hosting-free=true",
     // All devices of a test share one address.
-    "--limits-new-per-address-per-second=10000",
-    "--limits-new-per-address-burst=10000",
-    "--limits-unadmitted-per-address=2048",
+    "--limits-new-sockets-per-second=10000",
+    "--limits-new-sockets-burst=10000",
+    "--limits-pending-handshakes-per-address=2048",
     "--hosting-new-subscriptions-per-day=10000",
 ];
 

@@ -57,7 +57,7 @@ async fn changes_made_at_one_process_take_effect_at_the_others() {
 }
 
 async fn scenario() {
-    let mut cluster = Cluster::new(env!("CARGO_BIN_EXE_holdfast"), &["--lease-seconds=30"]);
+    let mut cluster = Cluster::new(env!("CARGO_BIN_EXE_holdfast"), &["--lease-ttl=30s"]);
     let nodes =
         [Role::Front, Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
     cluster.start_all(&nodes).await;

@@ -23,12 +23,12 @@ use amounts::Quota;
 use api::hosting::SweepReport;
 use told::Told;
 
-/// What to ask.
+/// Arguments of `holdfast admin`.
 #[derive(Args)]
 pub struct AdminArgs {
     #[command(subcommand)]
     command: AdminCommand,
-    /// Print one JSON object a line, for programs
+    /// Print one JSON object per line
     #[arg(long, global = true)]
     json: bool,
 }
@@ -49,62 +49,64 @@ enum AdminCommand {
     },
     /// List the subscriptions
     Subscriptions(ConfigArgs),
-    /// Show a subscription, and how the spaces stand that it asks for
+    /// Show a subscription and the state of its spaces
     Subscription {
         /// The subscription's DID, or the id of a space that pays for itself
         id: String,
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Say why a space is held, or isn't
+    /// Show whether a space is hosted, and why
     Space {
         /// The space's id
         id: String,
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Set what a subscription's spaces may take
+    /// Set a subscription's storage quota
     Quota {
         /// The subscription's DID, or the id of a space that pays for itself
         id: String,
-        /// An amount, as 20GB, or `default` for what those of all others may
-        #[arg(value_name = "BYTES")]
+        /// A size such as 20GB or 1.5TiB, or `default` to remove the custom quota
+        #[arg(value_name = "SIZE")]
         quota: Quota,
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Set until when a subscription is paid
+    /// Set the end of a subscription's paid period
     PaidUntil {
         /// The subscription's DID, or the id of a space that pays for itself
         id: String,
-        /// A day, as 2027-03-31, with all of it by UTC; or a time, as 2027-03-31T12:00:00Z
+        /// The last paid day in UTC, such as 2027-03-31, or a time such as 2027-03-31T12:00:00Z
         #[arg(value_name = "DATE", value_parser = amounts::second)]
         at: u64,
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Shut an account, a space or an address out; what is stored stays
+    /// Suspend an account, a space or an IP address; its data is kept
     Suspend {
-        /// An account's DID or its subscription's, a space's id, or an address
+        /// An account or subscription DID, a space id or an IP address
+        #[arg(value_name = "TARGET")]
         whom: String,
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Let an account, a space or an address in again
+    /// Lift the suspension of an account, a space or an IP address
     Resume {
-        /// An account's DID or its subscription's, a space's id, or an address
+        /// An account or subscription DID, a space id or an IP address
+        #[arg(value_name = "TARGET")]
         whom: String,
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// List whom you shut out
+    /// List the suspended accounts, spaces and IP addresses
     Suspended(ConfigArgs),
-    /// End what nobody pays for any more now, and not when it is due
+    /// Clean up lapsed subscriptions now instead of at the next scheduled sweep
     Sweep(ConfigArgs),
-    /// List what was asked of the host that changes something, the latest first
+    /// Show the audit log of changes, newest first
     Audit {
-        /// How many calls at most
-        #[arg(long, value_name = "CALLS", default_value_t = 50)]
+        /// Maximum number of entries
+        #[arg(long, value_name = "COUNT", default_value_t = 50)]
         last: usize,
         #[command(flatten)]
         config: ConfigArgs,

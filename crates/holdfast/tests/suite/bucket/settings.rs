@@ -86,12 +86,12 @@ fn settings_that_do_not_go_together_are_errors_that_name_them() {
         (
             vec!["--bucket-region=eu"],
             vec![],
-            "`bucket.region` is set, and `bucket.url`",
+            "`bucket.region` requires `bucket.url`",
         ),
         (
             vec![],
             vec![SECRET],
-            "`bucket.secret` is set, and `bucket.url`",
+            "`bucket.secret` requires `bucket.url`",
         ),
         (
             vec![s3, "--bucket-folder=/b"],
@@ -111,17 +111,17 @@ fn settings_that_do_not_go_together_are_errors_that_name_them() {
         (
             vec![s3, "--bucket-endpoint=http://s3.example"],
             vec![],
-            "`bucket.endpoint` begins with",
+            "`bucket.endpoint` is unencrypted",
         ),
         (
             vec![s3, "--bucket-key-id=host"],
             vec![],
-            "`bucket.key-id` is set, and `bucket.secret`",
+            "`bucket.key-id` requires `bucket.secret`",
         ),
         (
             vec![s3],
             vec![SECRET],
-            "`bucket.secret` is set, and `bucket.key-id`",
+            "`bucket.secret` requires `bucket.key-id`",
         ),
         (
             vec![s3, "--bucket-secret-file=/s"],
@@ -131,17 +131,17 @@ fn settings_that_do_not_go_together_are_errors_that_name_them() {
         (
             vec![s3, "--bucket-ca-file=/nowhere/ca.pem"],
             vec![],
-            "the file that `bucket.ca-file` names, /nowhere/ca.pem, can't be read",
+            "cannot read `bucket.ca-file` /nowhere/ca.pem",
         ),
         (
             vec!["--bucket-url=gs://backup", "--bucket-region=eu"],
             vec![],
-            "`bucket.region` is set, and a bucket of Google has none",
+            "`bucket.region` does not apply to Google buckets",
         ),
         (
             vec!["--bucket-url=gs://backup", "--bucket-key-id=host"],
             vec![],
-            "`bucket.key-id` is set, and a bucket of Google has none",
+            "`bucket.key-id` does not apply to Google buckets",
         ),
     ] {
         let error = remote(&flags, &variables).unwrap_err();
@@ -156,7 +156,7 @@ fn the_secret_comes_from_the_environment_or_a_file_and_is_never_shown() {
         .unwrap_err()
         .to_string();
     assert!(
-        as_flag.starts_with("`bucket.secret` (flag): expected nothing"),
+        as_flag.starts_with("invalid `bucket.secret` (flag: --bucket-secret): other users"),
         "{as_flag}"
     );
     assert!(!as_flag.contains("s3cr3t"), "{as_flag}");
@@ -167,7 +167,7 @@ fn the_secret_comes_from_the_environment_or_a_file_and_is_never_shown() {
     let in_file = load(&["--config", in_file.to_str().unwrap()], &[]).unwrap_err();
     let in_file = in_file.to_string();
     assert!(
-        in_file.starts_with("`bucket.secret` (file): expected nothing"),
+        in_file.starts_with("invalid `bucket.secret` (file): other users"),
         "{in_file}"
     );
     assert!(!in_file.contains("s3cr3t"), "{in_file}");

@@ -1,4 +1,4 @@
-//! The settings as front-end and worker take them.
+//! Converts the settings into the configurations of the front-end and the worker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::settings::{Config, ProxyConfig};
 const MIN_SEND_QUEUE: usize = 8 * link::CREDIT_BATCH;
 
 impl Config {
-    /// What a front-end is run with, but for routes of one's own and suspended addresses.
+    /// The front-end's configuration, without extra routes or suspended addresses.
     pub fn front(&self) -> FrontConfig {
         FrontConfig {
             extra_routes: None,
@@ -23,41 +23,37 @@ impl Config {
             suspended: SuspendedAddresses::default(),
             hide_read_key: !self.challenge_read_key,
             limits: limits(&self.limits),
-            timeouts: timeouts(&self.limits, seconds(self.lease_seconds)),
+            timeouts: timeouts(&self.limits, self.lease_ttl),
         }
     }
 
-    /// What a worker is run with.
+    /// The worker's configuration.
     pub fn worker(&self) -> WorkerConfig {
         WorkerConfig {
             verify_threads: count(self.verify_threads()),
-            idle_timeout: seconds(self.space_idle_seconds),
-            space_memory: count(self.space_memory_bytes),
-            lease: seconds(self.lease_seconds),
-            // The others are for reading, for leases and for the bucket's task.
+            idle_timeout: self.space_idle_timeout,
+            space_memory: count(self.space_memory),
+            lease: self.lease_ttl,
+            // The other connections serve reads, leases and bucket jobs.
             max_concurrent_commits: count((self.store.connections / 4).max(1)),
             max_concurrent_bulk_reads: count(self.store.connections / 4),
-            parse_memory: count(self.limits.message_memory_bytes),
-            flush_after: seconds(self.bucket.flush_after_seconds),
-            segment_bytes: count(self.bucket.segment_bytes),
-            pull_interval: match self.bucket.pull_seconds() {
-                0 => None,
-                every => Some(seconds(every)),
-            },
+            parse_memory: count(self.limits.message_memory),
+            flush_after: self.bucket.flush_interval,
+            segment_bytes: count(self.bucket.segment_size),
+            pull_interval: self.bucket.pull_interval(),
             peers_per_space: count(self.sync.peers_per_space),
-            replacements_per_minute: count(self.sync.replacements_per_minute),
-            cpu_micros_per_address: u64::from(self.sync.work_milliseconds_per_address) * 1_000,
-            file_memory: count(self.files.memory_bytes),
-            file_cache_bytes: count(self.files.cache_bytes),
+            replacements_per_minute: count(self.sync.reconnects_per_minute),
+            cpu_micros_per_address: micros(self.sync.cpu_per_address),
+            file_memory: count(self.files.upload_memory),
+            file_cache_bytes: count(self.files.cache_size),
             engine: Arc::new(EngineConfig {
-                file_bytes: self.files.bytes_per_space,
+                file_bytes: self.files.quota_per_space,
                 parts_per_file: count(self.files.parts_per_file),
                 // With a small budget, a few full send queues would get their peers disconnected.
-                unsent_bytes: count(self.limits.message_memory_bytes / 32)
+                unsent_bytes: count(self.limits.message_memory / 32)
                     .clamp(MIN_SEND_QUEUE, link::OUTBOUND_WINDOW),
                 ..self.sync.engine()
             }),
-            // The rest goes with the front-end's own times.
             ..WorkerConfig::default()
         }
     }
@@ -69,7 +65,7 @@ fn trusted_proxy(proxy: &ProxyConfig) -> Option<TrustedProxy> {
     }
     Some(TrustedProxy {
         addresses: proxy.addresses.clone(),
-        // Checked when the settings were loaded. One that can't be read is believed nothing.
+        // Validated when the settings were loaded.
         header: proxy.header.parse::<HeaderName>().ok()?,
     })
 }
@@ -81,45 +77,49 @@ fn limits(limits: &LimitsConfig) -> Limits {
             .http_connections_per_address
             .min(count(limits.http_connections.div_ceil(2))),
         sockets: count(limits.sockets),
-        unadmitted: count(limits.unadmitted),
+        unadmitted: count(limits.pending_handshakes),
         sockets_per_address: count(limits.sockets_per_address),
-        unadmitted_per_address: count(limits.unadmitted_per_address),
+        unadmitted_per_address: count(limits.pending_handshakes_per_address),
         new_per_address: Rate {
-            per_second: limits.new_per_address_per_second,
-            burst: limits.new_per_address_burst,
+            per_second: limits.new_sockets_per_second,
+            burst: limits.new_sockets_burst,
         },
         read_bytes: Rate {
-            per_second: limits.read_bytes_per_second,
-            burst: limits.read_bytes_burst,
+            per_second: saturate(limits.read_bytes_per_second),
+            burst: saturate(limits.read_bytes_burst),
         },
         read_messages: Rate {
             per_second: limits.read_messages_per_second,
             burst: limits.read_messages_burst,
         },
-        message_memory: count(limits.message_memory_bytes),
-        message_memory_per_address: count(limits.message_memory_per_address_bytes),
+        message_memory: count(limits.message_memory),
+        message_memory_per_address: count(limits.message_memory_per_address),
         signature_threads: count(limits.signature_threads),
         signature_queue: count(limits.signature_queue),
-        // The rest is the protocol's, not the operator's.
+        // The protocol fixes the rest.
         ..Limits::default()
     }
 }
 
 fn timeouts(limits: &LimitsConfig, lease: Duration) -> Timeouts {
     Timeouts {
-        headers: seconds(limits.header_seconds),
-        hello: seconds(limits.hello_seconds),
-        hold: lease + seconds(limits.hold_seconds),
-        ping: seconds(limits.ping_seconds),
-        arrival: seconds(limits.arrival_seconds),
-        stalled: seconds(limits.stalled_seconds),
-        drain: seconds(limits.drain_seconds),
+        headers: limits.header_timeout,
+        hello: limits.handshake_timeout,
+        hold: lease + limits.failover_grace,
+        ping: limits.ping_interval,
+        arrival: limits.receive_timeout,
+        stalled: limits.send_timeout,
+        drain: limits.drain_timeout,
         ..Timeouts::default()
     }
 }
 
-fn seconds(count: u32) -> Duration {
-    Duration::from_secs(count.into())
+pub(super) fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+pub(super) fn saturate(value: u64) -> u32 {
+    u32::try_from(value).unwrap_or(u32::MAX)
 }
 
 pub(super) fn count(count: impl TryInto<usize>) -> usize {
@@ -128,10 +128,13 @@ pub(super) fn count(count: impl TryInto<usize>) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use clap::FromArgMatches;
+
     use super::*;
+    use crate::config::keys;
 
     #[test]
-    fn our_defaults_are_the_parts_own() {
+    fn the_defaults_match_those_of_the_components() {
         let ours = super::super::load::defaults().front();
         let theirs = FrontConfig::default();
         assert_eq!(format!("{:?}", ours.limits), format!("{:?}", theirs.limits));
@@ -148,27 +151,29 @@ mod tests {
     }
 
     #[test]
-    fn every_limit_is_passed_on_by_itself() {
-        let mut defaults = super::super::load::defaults();
-        // The hold timeout includes the lease.
-        defaults.lease_seconds = 0;
-        let all = |config: &Config| format!("{:?} {:?}", config.front(), config.worker());
-        let before = all(&defaults);
-        let table = super::super::load::to_table(&defaults);
-        let keys: Vec<_> = super::super::keys::all()
-            .into_iter()
-            .filter(|key| key.starts_with("limits.") || key.starts_with("sync."))
-            .collect();
-        assert!(keys.len() > 30);
-        for key in keys {
-            let mut changed = table.clone();
-            super::super::keys::set(&mut changed, &key, toml::Value::Integer(77_777));
-            let changed: Config = changed.try_into().unwrap();
-            let after = all(&changed);
-            assert_ne!(before, after, "{key}");
+    fn every_limit_reaches_exactly_one_component_setting() {
+        let command = keys::command();
+        let limits = command.get_arguments().filter(|setting| {
+            let table = setting.get_id().as_str().split('.').next();
+            matches!(table, Some("limits" | "sync" | "files"))
+        });
+        let limits: Vec<_> = limits.collect();
+        assert!(limits.len() > 30);
+        for setting in limits {
+            let key = setting.get_id().as_str();
+            let (value, expected) = match setting.get_value_names().unwrap()[0].as_str() {
+                "DURATION" => ("77777s", "77777"),
+                _ if key == "files.parts-per-file" => ("7", "parts_per_file: 7"),
+                _ => ("7777777", "7777777"),
+            };
+            let matches = command.clone().get_matches_from([&keys::flag(key), value]);
+            let mut config = Config::from_arg_matches(&matches).unwrap();
+            // The front-end's hold timeout includes the lease.
+            config.lease_ttl = Duration::ZERO;
+            let both = format!("{:?} {:?}", config.front(), config.worker());
             // The message budget also sizes the parser's.
-            let uses = 1 + usize::from(key == "limits.message-memory-bytes");
-            assert_eq!(after.matches("77777").count(), uses, "{key}: {after}");
+            let uses = 1 + usize::from(key == "limits.message-memory");
+            assert_eq!(both.matches(expected).count(), uses, "{key}: {both}");
         }
     }
 
@@ -181,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_is_believed_where_its_addresses_are_named() {
+    fn listed_proxies_are_trusted() {
         let mut config = super::super::load::defaults();
         config.proxy.addresses = vec!["10.0.0.1".parse().unwrap()];
         let proxy = config.front().trusted_proxy.unwrap();

@@ -1,0 +1,194 @@
+//! The commands, their flags and their help.
+
+#[cfg(test)]
+mod tests;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::error::{ContextKind, ContextValue};
+use clap::{ArgMatches, Args, CommandFactory, Parser, Subcommand};
+use holdfast::config::{ConfigArgs, hide_settings, list_settings, nearest_flag, units};
+use holdfast::{admin, explain, export, import, load, replay, verify};
+
+use crate::{serve, try_out};
+
+/// Holdfast hosts Minca spaces: it validates, stores and backs up their signed, end-to-end encrypted
+/// records without holding their keys.
+#[derive(Parser)]
+#[command(
+    name = "holdfast",
+    version,
+    max_term_width = 100,
+    after_help = "To get started, run `holdfast serve`, then `holdfast try` in a second terminal."
+)]
+pub(crate) struct Cli {
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+/// Parses a command line. An unknown flag gets the same suggestion as an unknown key in the file.
+pub(crate) fn parse(
+    arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+) -> Result<ArgMatches, clap::Error> {
+    command()
+        .try_get_matches_from(arguments)
+        .map_err(|mut error| {
+            // Among this many flags with common prefixes, clap's own guess is often unrelated.
+            if let Some(ContextValue::String(guess)) = error.get(ContextKind::SuggestedArg)
+                && nearest_flag(guess).as_ref() == Some(guess)
+                && let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidArg)
+                && let Some(nearest) = nearest_flag(unknown)
+            {
+                error.insert(ContextKind::SuggestedArg, ContextValue::String(nearest));
+                // The usage line repeats the guess.
+                error.remove(ContextKind::Usage);
+            }
+            error
+        })
+}
+
+/// The command line, in which each command's help shows only the settings that matter to it.
+fn command() -> clap::Command {
+    Cli::command().mut_subcommands(|command| {
+        let shown: &[&str] = match command.get_name() {
+            "serve" => return list_settings(command),
+            "admin" | "carry" | "try" => &["data", "admin-url", "admin-token-file"],
+            "key" | "admin-token" => &["data", "host-key"],
+            "migrate" => &["store.url", "store.url-file"],
+            "config" => &[],
+            _ => &["data", "store.url", "bucket.url"],
+        };
+        hide_settings(command, shown)
+    })
+}
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// Run the host until SIGTERM or Ctrl-C
+    Serve(serve::ServeArgs),
+    /// Test a host by syncing two simulated devices through it
+    ///
+    /// Uses the running host, or starts a temporary one if none is running.
+    Try(try_out::TryArgs),
+    /// Check the settings, host key, database, bucket, clock and limits
+    Doctor(ConfigArgs),
+    /// Inspect the configuration
+    #[command(subcommand)]
+    Config(ConfigCommand),
+    /// Manage workers, subscriptions and suspensions; view the audit log
+    Admin(admin::commands::AdminArgs),
+    /// Add, list and remove hosted spaces
+    #[command(subcommand)]
+    Carry(CarryCommand),
+    /// Check the bucket, or pause and resume its maintenance
+    #[command(subcommand)]
+    Bucket(BucketCommand),
+    /// Print the host's DID, the identity that devices pin
+    Key(KeyArgs),
+    /// Print the bearer token of the admin API
+    AdminToken(ConfigArgs),
+    /// Create or upgrade the Postgres schema
+    Migrate(MigrateArgs),
+    /// Restore the database from the bucket
+    ///
+    /// Workers must be stopped. This registers the spaces and subscriptions in the bucket; the host
+    /// then restores the spaces' data in the background after it starts.
+    Restore(RestoreArgs),
+    /// Verify the stored data and its backup in the bucket
+    Verify(verify::VerifyArgs),
+    /// Export spaces to an archive, with the host running or stopped
+    Export(export::ExportArgs),
+    /// Import and host the spaces in an exported archive
+    Import(import::ImportArgs),
+    /// Explain why a version or access change was accepted or refused
+    Explain(explain::ExplainArgs),
+    /// Replay an access history test case and print the result
+    Replay(replay::ReplayArgs),
+    /// Act as a member's device: create spaces, write records and sync
+    Member(member::commands::MemberArgs),
+    /// Load-test a host, measure latency and verify every write
+    Load(load::LoadArgs),
+}
+
+#[derive(Args)]
+pub(crate) struct KeyArgs {
+    /// Create the host key file if it does not exist, for example to store it in a Secret
+    #[arg(long)]
+    pub(crate) create: bool,
+    #[command(flatten)]
+    config: ConfigArgs,
+}
+
+#[derive(Args)]
+pub(crate) struct RestoreArgs {
+    /// Restore every space, even if no difference from the bucket is found
+    #[arg(long)]
+    pub(crate) all: bool,
+    #[command(flatten)]
+    config: ConfigArgs,
+}
+
+#[derive(Args)]
+pub(crate) struct MigrateArgs {
+    /// Number of shards for a new database, 1 to 1024. It cannot be changed later [default: 64]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1024))]
+    pub(crate) shards: Option<u32>,
+    /// How long to wait for the database to accept connections
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = units::seconds(0..=86_400))]
+    pub(crate) wait: Duration,
+    #[command(flatten)]
+    config: ConfigArgs,
+}
+
+#[derive(Subcommand)]
+pub(crate) enum CarryCommand {
+    /// Host a space without a subscription
+    Add {
+        /// JSON file with the space's id and constitution
+        file: PathBuf,
+        /// The private space's current public read key, if it has changed since the constitution
+        #[arg(long, value_name = "DID")]
+        read_key: Option<String>,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
+    /// List the hosted spaces
+    List(ConfigArgs),
+    /// Stop hosting a space; its data is kept unless --delete is given
+    Remove {
+        /// The space's id
+        space: String,
+        /// Also delete the space's data from the database and the bucket
+        #[arg(long)]
+        delete: bool,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
+}
+
+#[derive(Subcommand)]
+pub(crate) enum ConfigCommand {
+    /// Print the effective settings as TOML, with the source of each value
+    Check(ConfigArgs),
+}
+
+#[derive(Subcommand)]
+pub(crate) enum BucketCommand {
+    /// Test that the bucket supports every operation the host needs
+    Check {
+        /// Print one JSON object per line
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
+    /// Pause compaction, deletion and scrubbing in the bucket
+    ///
+    /// New data is still backed up. The pause survives restarts and lasts until `holdfast bucket
+    /// resume`.
+    Pause(ConfigArgs),
+    /// Resume compaction, deletion and scrubbing in the bucket
+    Resume(ConfigArgs),
+}

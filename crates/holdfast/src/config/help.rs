@@ -1,0 +1,146 @@
+//! The layout of the settings in `-h` and `--help`.
+
+use std::fmt::Write;
+
+use clap::Command;
+
+use super::keys;
+
+/// The headings of `serve --help` in order, each with key prefixes. The longest match applies.
+const HEADINGS: &[(&str, &[&str])] = &[
+    ("General", &[""]),
+    ("TLS and proxies", &["tls.", "proxy."]),
+    ("Database", &["store."]),
+    ("Bucket", &["bucket."]),
+    ("Hosting", &["hosting."]),
+    ("Cluster", &["link.", "lease-ttl"]),
+    ("Admin API", &["admin-"]),
+    ("Monitoring", &["metrics-listen", "log.", "tracing."]),
+    (
+        "Tuning: memory and CPU",
+        &[
+            "space-",
+            "verify-threads",
+            "limits.message-memory",
+            "limits.signature-",
+        ],
+    ),
+    (
+        "Tuning: backups and files",
+        &["bucket.flush-", "bucket.segment-", "bucket.pull-", "files."],
+    ),
+    ("Tuning: connections", &["limits."]),
+    ("Tuning: sync", &["sync."]),
+    (
+        "Tuning: hosting API",
+        &[
+            "hosting.requests-",
+            "hosting.failures-",
+            "hosting.bad-signatures-",
+            "hosting.carry-calls-",
+            "hosting.new-subscriptions-",
+        ],
+    ),
+];
+
+/// The settings in `serve -h`, with summaries that fit 80 columns beside the flag and the default.
+const ESSENTIAL: &[(&str, &str)] = &[
+    ("config", "Configuration file in TOML"),
+    ("data", "Data folder"),
+    ("listen", "Address for devices"),
+    ("tls.certificate-file", "PEM certificate chain; enables TLS"),
+    ("tls.key-file", "PEM private key of the certificate"),
+    ("metrics-listen", "Metrics and probes"),
+    ("host-key", "Host key file, if outside the data folder"),
+    ("store.url", "Postgres database to use instead of SQLite"),
+    ("bucket.url", "s3://, gs:// or az:// bucket for backups"),
+    ("role", "all, front or worker"),
+    ("hosting.enabled", "Let accounts subscribe and host spaces"),
+    ("hosting.free", "Treat every subscription as paid"),
+    ("hosting.accounts", "Allow only these accounts"),
+    ("log.format", "text or json"),
+];
+
+const SHORT_FOOTER: &str = "\
+`holdfast serve --help` lists all settings. Each can also be set in the
+environment (--store-url is HOLDFAST_STORE_URL) or in the configuration file.";
+
+const LONG_FOOTER: &str = "\
+Flags override environment variables, which override the configuration file. For example, \
+--bucket-flush-interval is HOLDFAST_BUCKET_FLUSH_INTERVAL, and `flush-interval` in the file's \
+[bucket] table. `holdfast config check` prints the effective settings.
+
+Durations need a unit: 15s, 5m, 1h30m, 30d. Sizes take one (512MiB, 512Mi, 20GB) or are a number of \
+bytes. Defaults for memory, connections and threads are lowered to fit the limits of the process.";
+
+/// Lays out a command that has [`ConfigArgs`](super::ConfigArgs): `-h` summarizes the essential
+/// settings, and `--help` lists all of them under headings.
+pub fn list_settings(mut command: Command) -> Command {
+    let summary = summary(&command);
+    let mut keys = keys::all();
+    keys.insert(0, "config".to_owned());
+    keys.sort_by_key(|key| heading(key).0);
+    for key in keys {
+        // This moves the argument to the end, and clap orders headings by their first argument.
+        command = command.mut_arg(&key, |setting| {
+            setting.help_heading(heading(&key).1).hide_short_help(true)
+        });
+    }
+    command
+        .after_help(format!("{summary}\n{SHORT_FOOTER}"))
+        .after_long_help(LONG_FOOTER)
+}
+
+/// Hides all settings but `shown` from the help of `command` and its subcommands. They are still
+/// accepted.
+pub fn hide_settings(command: Command, shown: &[&str]) -> Command {
+    let command = command.mut_subcommands(|subcommand| hide_settings(subcommand, shown));
+    if !command.get_arguments().any(|it| it.get_id() == "config") {
+        return command;
+    }
+    let keys = keys::all();
+    command
+        .mut_args(|argument| match argument.get_id().as_str() {
+            id if id == "config" || shown.contains(&id) => argument.help_heading("Settings"),
+            id if keys.iter().any(|key| key == id) => argument.hide(true),
+            _ => argument,
+        })
+        .after_help("Accepts all settings that `holdfast serve --help` lists.")
+}
+
+/// The position and text of the key's heading.
+fn heading(key: &str) -> (usize, &'static str) {
+    let mut best = (0, (0, ""));
+    for (position, (heading, prefixes)) in HEADINGS.iter().enumerate() {
+        for prefix in prefixes.iter().filter(|prefix| key.starts_with(**prefix)) {
+            best = best.max((prefix.len(), (position, *heading)));
+        }
+    }
+    best.1
+}
+
+/// One line per essential setting. clap's own layout would repeat the headings and the full texts.
+fn summary(command: &Command) -> String {
+    let style = command.get_styles().get_header();
+    let mut text = format!("{style}Essential settings:{style:#}\n");
+    for (key, summary) in ESSENTIAL {
+        let Some(setting) = command.get_arguments().find(|it| it.get_id() == key) else {
+            continue;
+        };
+        let value = setting.get_value_names().and_then(<[_]>::first);
+        let usage = format!(
+            "{} <{}>",
+            keys::flag(key),
+            value.map_or("VALUE", |it| it.as_str())
+        );
+        let _ = write!(text, "  {usage:<30} {summary}");
+        if let ([default], false) = (
+            setting.get_default_values(),
+            setting.is_hide_default_value_set(),
+        ) {
+            let _ = write!(text, " [default: {}]", default.to_string_lossy());
+        }
+        text.push('\n');
+    }
+    text
+}
