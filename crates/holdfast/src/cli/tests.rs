@@ -106,16 +106,22 @@ fn the_settings_reference_is_current() {
 #[test]
 fn the_command_reference_is_current() {
     let mut page = format!(
-        "# Commands\n\n{GENERATED}\n\nThe [settings reference](settings.md) lists all settings.\n"
+        "# Commands\n\n{GENERATED}\n\nAll commands except `load`, `member` and `replay` also accept \
+         `--config` and every [setting](settings.md).\n"
     );
     for mut command in with_descendants(&built(100)) {
-        let name = command.get_bin_name().unwrap_or("holdfast").to_owned();
-        write!(page, "\n## {name}\n\n```text\n").unwrap();
-        let mut help = command.render_help().to_string();
-        if let (Some(short), Some(long)) = (command.get_about(), command.get_long_about()) {
-            help = help.replacen(&short.to_string(), &long.to_string(), 1);
-        }
-        for line in help.lines() {
+        let help = command.render_help().to_string();
+        let usage = &help[help.find("Usage:").unwrap()..];
+        let name = command.get_bin_name().unwrap_or("holdfast");
+        let about = command.get_long_about().or(command.get_about()).unwrap();
+        let about = about.to_string().replace("\n\n", ". ");
+        write!(
+            page,
+            "\n## {name}\n\n{}.\n\n```text\n",
+            about.trim_end_matches('.')
+        )
+        .unwrap();
+        for line in usage.split("\nSettings:").next().unwrap().lines() {
             writeln!(page, "{}", line.trim_end()).unwrap();
         }
         page += "```\n";
