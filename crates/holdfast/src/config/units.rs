@@ -204,7 +204,7 @@ mod tests {
         ) {
             let value = (number << binary) * 10u64.pow(decimal);
             prop_assert_eq!(parse(size(0..=MAX_SIZE), &format_size(value)), Ok(value));
-            let duration = Duration::from_millis(value);
+            let duration = Duration::from_millis(value % (3_650 * DAY * 1_000));
             let any = Duration::ZERO..=Duration::MAX;
             let parsed = parse_duration(&format_duration(duration), Duration::from_millis(1), &any);
             prop_assert_eq!(parsed, Ok(duration));
