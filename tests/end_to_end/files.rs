@@ -21,7 +21,7 @@ use crate::restoring::lose_the_database;
 use crate::verifying::{flip, verify};
 
 /// The metric of what the bucket was given of files.
-const KEPT: &str = "minca_host_file_bytes_total{way=\"kept\"}";
+const KEPT: &str = "minca_host_file_bytes_total{direction=\"in\"}";
 
 /// What a file holds: any bytes, the same each time.
 pub fn content(length: usize) -> Vec<u8> {

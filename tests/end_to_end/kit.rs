@@ -180,7 +180,7 @@ impl Kit {
 
     /// Waits until `count` spaces have been restored from the bucket.
     pub async fn until_restored(&self, count: usize) {
-        let line = format!("minca_host_restored_spaces_total {count}\n");
+        let line = format!("minca_host_spaces_restored_total {count}\n");
         eventually!(self.metrics().await.contains(&line));
     }
 

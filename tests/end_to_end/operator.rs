@@ -120,7 +120,11 @@ async fn what_is_no_space_is_refused_with_what_was_expected() {
 async fn a_bucket_left_as_it_is_stays_so_when_the_host_is_started_again() {
     let mut kit = Kit::start().await;
     let folder = kit.config().data;
-    let paused = async |kit: &Kit| kit.metrics().await.contains("\nminca_host_bucket_paused 1");
+    let paused = async |kit: &Kit| {
+        kit.metrics()
+            .await
+            .contains("\nminca_host_maintenance_paused 1")
+    };
     let ask = async |word: &str| {
         let answer = holdfast(&folder, &["bucket", word]).await;
         assert!(answer.status.success(), "{}", said(&answer));

@@ -133,7 +133,11 @@ async fn a_host_is_ready_while_its_predecessor_holds_every_shard() {
     };
     kit.restart().await;
     assert!(answers(kit.host().metrics_listening(), "/ready", 200, "").await);
-    assert!(kit.metrics().await.contains("\nminca_host_shards 0\n"));
+    assert!(
+        kit.metrics()
+            .await
+            .contains("\nminca_host_shards_owned 0\n")
+    );
     store.release_lease(&lease).await.unwrap();
     let mut device = kit.device(&account, &space, true);
     kit.connect(&mut device).await;
@@ -152,5 +156,5 @@ async fn pausing_from_another_data_folder_reaches_the_running_host() {
     let output = holdfast(other.path(), &server, &["bucket", "pause"]).await;
     assert!(output.status.success(), "{}", said(&output));
     let metrics = crate::kit::metrics_at(host.metrics_listening).await;
-    assert!(metrics.contains("\nminca_host_bucket_paused 1"));
+    assert!(metrics.contains("\nminca_host_maintenance_paused 1"));
 }

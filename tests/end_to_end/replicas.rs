@@ -89,7 +89,7 @@ impl Site {
         let id = snapshot().await.workers[0].info.id;
         let second = self.start("second", LEASE_SECONDS).serves();
         for served in [&first, &second] {
-            eventually!(metric(served, "minca_host_shards").await == 1);
+            eventually!(metric(served, "minca_host_shards_owned").await == 1);
         }
         let snapshot = snapshot().await;
         assert_eq!(snapshot.leader.unwrap().lease.holder, id);

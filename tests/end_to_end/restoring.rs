@@ -92,7 +92,7 @@ async fn comes_back(mut kit: Kit) {
     kit.host().control().flush().await.unwrap();
     let metrics = kit.metrics().await;
     assert!(
-        metrics.contains("minca_host_segments_total 1\n"),
+        metrics.contains("minca_host_segments_written_total 1\n"),
         "{metrics}"
     );
     kit.finish().await;

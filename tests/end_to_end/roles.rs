@@ -22,14 +22,14 @@ use crate::served::{Process, holdfast, output_of};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_holdfast");
 
-struct Tenant {
+pub struct Tenant {
     account: Account,
-    space: Space,
+    pub space: Space,
 }
 
 impl Tenant {
     /// Hosts a new space with a `carry add` command.
-    fn add(mut carry_add: Command) -> Tenant {
+    pub fn add(mut carry_add: Command) -> Tenant {
         let (account, space) = found(Visibility::Private);
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, space.as_handed_around().canonical()).unwrap();
@@ -37,14 +37,14 @@ impl Tenant {
         Tenant { account, space }
     }
 
-    fn device(&self) -> Replica {
+    pub fn device(&self) -> Replica {
         replica(
             &self.space,
             self.account.new_device(&mut SystemRandomness).unwrap(),
         )
     }
 
-    async fn write(&self, url: &NodeUrl, text: &str) -> Replica {
+    pub async fn write(&self, url: &NodeUrl, text: &str) -> Replica {
         let mut device = self.device();
         device.create("app.note", body(text), now()).unwrap();
         // A handover may close the socket.
@@ -53,14 +53,14 @@ impl Tenant {
     }
 
     /// The texts that a new device receives, comma-separated.
-    async fn read(&self, url: &NodeUrl) -> String {
+    pub async fn read(&self, url: &NodeUrl) -> String {
         let mut device = self.device();
         eventually!(sync(url, &mut device).await);
         texts(&device).join(",")
     }
 }
 
-async fn sync(url: &NodeUrl, device: &mut Replica) -> bool {
+pub async fn sync(url: &NodeUrl, device: &mut Replica) -> bool {
     let Ok(mut connection) = Connection::open(url, device, Options::default()).await else {
         return false;
     };
@@ -240,7 +240,7 @@ async fn start_up_waits_out_a_bucket_outage_but_not_a_misconfiguration() {
     assert!(answers(metrics, "/live", 200, "").await);
     cluster[node].proxy(Route::Bucket).heal();
     eventually!(cluster[node].is_ready().await);
-    assert!(answers(metrics, "/metrics", 200, "minca_host_held_handshakes").await);
+    assert!(answers(metrics, "/metrics", 200, "minca_host_handshakes_waiting").await);
 
     cluster[node].proxy(Route::Postgres).blackhole();
     eventually!(cluster[node].log().contains("the query timed out"));

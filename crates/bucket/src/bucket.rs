@@ -20,6 +20,7 @@ use crate::deletion_log::{DeletionKind, DeletionLog};
 use crate::error::BucketError;
 use crate::folder::FolderStore;
 use crate::keys::{self, WriterId};
+use crate::metrics::{BucketMetrics, InstrumentedObjects};
 use crate::objects::Objects;
 
 /// No segment of ours is larger; a larger object is not read into memory.
@@ -101,6 +102,14 @@ impl Bucket {
         let mut bucket = Self::new(Arc::clone(&folder) as Arc<dyn Objects>, "")?;
         bucket.folder = Some(folder);
         Ok(bucket)
+    }
+
+    /// Records this handle's requests in `metrics`.
+    #[must_use]
+    pub fn with_metrics(self, metrics: BucketMetrics) -> Self {
+        let inner = self.store;
+        let store = Arc::new(InstrumentedObjects { inner, metrics });
+        Self { store, ..self }
     }
 
     /// Records this handle's deletions in `deletions`.

@@ -1,6 +1,7 @@
 //! Logs and counts deletions. `docs/deletion.md` lists the paths and their guards.
 
-use prometheus::{IntCounterVec, Opts, Registry};
+use instrumentation::Registry;
+use prometheus::IntCounterVec;
 
 /// The kind of data that was deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,14 +49,11 @@ impl DeletionLog {
     /// # Errors
     /// The metric is already registered.
     pub fn register(registry: &Registry) -> Result<DeletionLog, prometheus::Error> {
-        let help = "Items deleted from the database or the bucket";
-        let counters =
-            IntCounterVec::new(Opts::new("minca_host_deletions_total", help), &["kind"])?;
-        // Export zeros, so that `increase()` sees the first deletion.
-        for label in LABELS {
-            counters.with_label_values(&[label]);
-        }
-        registry.register(Box::new(counters.clone()))?;
+        let counters = registry.counters(
+            "minca_host_deletions_total",
+            "Items deleted from the database or the bucket.",
+            &[("kind", &LABELS)],
+        )?;
         Ok(DeletionLog(Some(counters)))
     }
 

@@ -18,7 +18,7 @@ use crate::rate::{Over, Rate, RateLimiter};
 const PARTIES: usize = 1_024;
 
 /// The limit, as it is counted.
-pub(crate) const WORK: &str = "work";
+pub(crate) const WORK: &str = "cpu";
 
 /// Messages of access changes and deletes taken a minute of who made more work than they may. A
 /// removal can take long to replay, and the key change that must follow can't wait for as long; but

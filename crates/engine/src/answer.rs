@@ -58,7 +58,7 @@ impl Engine {
         let may_have_writes = message != NO_ITEMS;
         let Ok(responder) = Responder::new(message, FrameLimit::SYNC) else {
             self.compared(id, bytes);
-            self.count(Count::Limited("reconcile-malformed"));
+            self.count(Count::Limited("reconcile_malformed"));
             self.send(id, |out| write_unreadable(out, reconcile.id));
             return;
         };

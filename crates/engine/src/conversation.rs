@@ -355,7 +355,7 @@ impl Engine {
             return false;
         }
         peer.hello_by(due);
-        self.count(Count::Limited("unsent"));
+        self.count(Count::Limited("send_backlog"));
         true
     }
 
@@ -394,7 +394,7 @@ impl Engine {
         }
         if !peer.is_open() {
             if peer.becomes_overdue(now) {
-                self.count(Count::Limited("no-who"));
+                self.count(Count::Limited("who_timeout"));
                 self.to_look_at.insert(id);
             }
             self.disconnect_if_due(id, now);

@@ -128,7 +128,7 @@ impl Engine {
         if initiates || !hello.reply {
             if peer.rates.hellos.free_at() > now {
                 peer.late_hello = Some(hello);
-                self.count(Count::Limited("hellos"));
+                self.count(Count::Limited("hello_rate"));
             } else {
                 (0..weight).for_each(|_| peer.rates.hellos.take(now));
                 self.compare_sums(id, &hello, now);

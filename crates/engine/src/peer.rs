@@ -70,7 +70,7 @@ impl Rates {
         };
         let free_at = rate.free_at();
         if free_at > now {
-            let limit = "asked-too-often";
+            let limit = "request_rate";
             return Err(Over { limit, free_at });
         }
         rate.take(now);

@@ -175,7 +175,7 @@ impl Engine {
             return;
         };
         if peer.rates.whos.free_at() > now {
-            self.count(Count::Limited("whos"));
+            self.count(Count::Limited("who_rate"));
             return;
         }
         peer.rates.whos.take(now);
@@ -198,7 +198,7 @@ impl Engine {
         peer.shown = shown;
         if shown.is_none() {
             self.effects
-                .push(Effect::Count(Count::Limited("no-account")));
+                .push(Effect::Count(Count::Limited("invalid_who")));
         }
         if let Some(presence) = &mut peer.presence {
             presence.said_who = true;

@@ -247,7 +247,7 @@ impl Engine {
                 self.step_session(id, session, now);
             }
             Err(_) => {
-                self.count(Count::Limited("reconciled-malformed"));
+                self.count(Count::Limited("reconciled_malformed"));
                 self.end_session(id, session, now);
             }
         }

@@ -19,16 +19,16 @@ use crate::reads::ReadFor;
 use crate::rows::{Batch, Takes, Terms, VersionRow};
 
 /// Why a version isn't taken in: the space isn't held for it,
-const NOT_HELD: &str = "not-held";
+const NOT_HELD: &str = "not_hosted";
 
 /// whoever has the space carried takes all the room they may, so that files wait,
-const FULL: &str = "full";
+const FULL: &str = "quota_full";
 
 /// or far more than that,
-const FROZEN: &str = "frozen";
+const FROZEN: &str = "quota_frozen";
 
 /// or there is no room in a carry space.
-const NO_ROOM: &str = "carry-space-bytes";
+const NO_ROOM: &str = "carry_space_bytes";
 
 /// The terms a space is held on, and how far it fills them.
 #[derive(Debug)]

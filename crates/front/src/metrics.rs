@@ -1,137 +1,205 @@
 //! Front-end metrics (08 §21). No label contains an id, a DID or an address.
 
-use prometheus::{
-    HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
-};
+use crate::connection::closing::CLOSES;
+use instrumentation::{GaugeGuard, OperationMetrics, Registry};
+use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use std::time::Duration;
 
-/// A front-end's metrics. Clones share their values.
+/// The `result` and `fault` labels of a connection attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct HandshakeResult(pub(crate) &'static str, &'static str);
+
+impl HandshakeResult {
+    pub(crate) const ADMITTED: Self = Self("admitted", "none");
+    pub(crate) const BAD_REQUEST: Self = Self("bad_request", "client");
+    pub(crate) const UNAUTHORIZED: Self = Self("unauthorized", "client");
+    pub(crate) const TIMEOUT: Self = Self("timeout", "client");
+    pub(crate) const DISCONNECTED: Self = Self("disconnected", "client");
+    pub(crate) const LIMITED: Self = Self("limited", "client");
+    pub(crate) const UNAVAILABLE: Self = Self("unavailable", "host");
+    pub(crate) const OVERLOADED: Self = Self("overloaded", "host");
+    pub(crate) const SHUTDOWN: Self = Self("shutdown", "host");
+    pub(crate) const INTERNAL_ERROR: Self = Self("internal_error", "host");
+    const ALL: [Self; 10] = [
+        Self::ADMITTED,
+        Self::BAD_REQUEST,
+        Self::UNAUTHORIZED,
+        Self::TIMEOUT,
+        Self::DISCONNECTED,
+        Self::LIMITED,
+        Self::UNAVAILABLE,
+        Self::OVERLOADED,
+        Self::SHUTDOWN,
+        Self::INTERNAL_ERROR,
+    ];
+
+    pub(crate) fn is_host_fault(self) -> bool {
+        self.1 == "host"
+    }
+}
+
+/// The limits of 04 §7.
+const LIMITS: &[&str] = &[
+    "sockets",
+    "http_connections",
+    "message_memory",
+    "signature_queue",
+    "pending_handshakes",
+    "waiting_handshakes",
+    "sockets_per_address",
+    "pending_handshakes_per_address",
+    "connection_rate_per_address",
+    "http_connections_per_address",
+    "suspended",
+    "read_bytes",
+    "read_messages",
+    "heartbeat_timeout",
+    "receive_timeout",
+    "send_timeout",
+];
+
+/// A front-end's metrics, described by their help texts. Clones share their values.
 #[derive(Clone, Debug)]
 pub struct FrontMetrics {
-    /// `minca_host_sockets{state}`: `handshake`, `open` or `closing`.
-    pub sockets: IntGaugeVec,
-    /// `minca_host_handshakes_total{result}`: `admitted`, `no_space`, `no_hello`, `malformed`,
-    /// `refused` (any invalid proof), `by_worker`, `too_big`, `framing`, `shutdown`, `unavailable`,
-    /// `left` or `failed`.
     pub handshakes: IntCounterVec,
-    /// `minca_host_limited_total{limit}`: times a limit of 04 §7 was enforced.
-    pub limited: IntCounterVec,
-    /// `minca_host_http_requests_total{route,code}`: `health`, `peer`, `other`, or the response's
-    /// [`RouteLabel`](crate::RouteLabel).
-    pub http_requests: IntCounterVec,
-    /// `minca_host_http_seconds{route}`: latency from request headers to response headers.
-    pub http_seconds: HistogramVec,
-    /// `minca_host_sync_bytes_total{way}`: bytes of binary messages, `in` and `out`.
-    pub sync_bytes: IntCounterVec,
-    /// `minca_host_socket_messages_total{kind}`: received `binary`, `text` (ignored), `ping` and
-    /// `pong` messages.
-    pub messages: IntCounterVec,
-    /// `minca_host_closes_total{code}`: the close code sent (`other` if not in 04 §4), `ended` for
-    /// a dropped socket, or `peer` if the peer closed first.
+    pub handshake_duration: Histogram,
+    pub waiting_handshakes: IntGauge,
+    pub sockets: IntGaugeVec,
+    pub sockets_limit: IntGauge,
     pub closes: IntCounterVec,
-    /// `minca_host_message_memory_bytes`: buffered inbound and outbound messages.
+    pub messages: IntCounterVec,
+    pub socket_bytes: IntCounterVec,
     pub message_memory: IntGauge,
-    /// `minca_host_held_handshakes`: handshakes that have waited over a second for a worker.
-    pub held_handshakes: IntGauge,
-    /// `minca_host_worker_sessions`: open link sessions to workers.
+    pub message_memory_limit: IntGauge,
+    pub limit_hits: IntCounterVec,
+    pub http_requests: IntCounterVec,
+    pub http_duration: HistogramVec,
     pub link_sessions: IntGauge,
-    /// `minca_host_worker_session_failures_total{reason}`: `connect` or `lost`.
     pub link_failures: IntCounterVec,
+    pub link_requests: OperationMetrics,
     pub(crate) bytes_in: IntCounter,
     pub(crate) bytes_out: IntCounter,
 }
 
 impl FrontMetrics {
     /// Creates and registers the metrics. Fails if a name is already registered.
-    pub fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let counter = |name: &str, help: &str, labels: &[&str]| {
-            let counter = IntCounterVec::new(Opts::new(name, help), labels)?;
-            registry.register(Box::new(counter.clone()))?;
-            Ok::<_, prometheus::Error>(counter)
-        };
-        let sockets = IntGaugeVec::new(
-            Opts::new("minca_host_sockets", "Open sockets by state."),
-            &["state"],
+    pub fn register(registry: &Registry) -> prometheus::Result<Self> {
+        let socket_bytes = registry.counters(
+            "minca_host_socket_bytes_total",
+            "Payload bytes of binary WebSocket messages.",
+            &[("direction", &["in", "out"])],
         )?;
-        registry.register(Box::new(sockets.clone()))?;
-        let gauge = |name: &str, help: &str| {
-            let gauge = IntGauge::new(name, help)?;
-            registry.register(Box::new(gauge.clone()))?;
-            Ok::<_, prometheus::Error>(gauge)
-        };
-        let http_seconds = HistogramVec::new(
-            HistogramOpts::new(
-                "minca_host_http_seconds",
-                "Latency from request headers to response headers.",
-            ),
-            &["route"],
-        )?;
-        registry.register(Box::new(http_seconds.clone()))?;
-        let sync_bytes = counter(
-            "minca_host_sync_bytes_total",
-            "Bytes of binary messages.",
-            &["way"],
-        )?;
-        Ok(Self {
-            sockets,
-            handshakes: counter(
+        let metrics = Self {
+            handshakes: registry.counters(
                 "minca_host_handshakes_total",
-                "Handshakes by result.",
-                &["result"],
+                "Connection attempts, including refused upgrades. The host is at fault for the \
+                 results unavailable, overloaded, shutdown and internal_error.",
+                &[("result", &[]), ("fault", &[])],
             )?,
-            limited: counter(
-                "minca_host_limited_total",
-                "Times a limit took effect.",
-                &["limit"],
+            handshake_duration: registry.latency(
+                "minca_host_handshake_duration_seconds",
+                "Duration of admitted handshakes, excluding the wait for the client's hello.",
             )?,
-            http_requests: counter(
-                "minca_host_http_requests_total",
-                "HTTP requests, including upgrades.",
-                &["route", "code"],
-            )?,
-            http_seconds,
-            bytes_in: sync_bytes.with_label_values(&["in"]),
-            bytes_out: sync_bytes.with_label_values(&["out"]),
-            sync_bytes,
-            messages: counter(
-                "minca_host_socket_messages_total",
-                "WebSocket messages received, by kind.",
-                &["kind"],
-            )?,
-            closes: counter(
-                "minca_host_closes_total",
-                "Sockets by how they were closed.",
-                &["code"],
-            )?,
-            message_memory: gauge(
-                "minca_host_message_memory_bytes",
-                "Bytes of buffered inbound and outbound messages.",
-            )?,
-            held_handshakes: gauge(
-                "minca_host_held_handshakes",
+            waiting_handshakes: registry.gauge(
+                "minca_host_handshakes_waiting",
                 "Handshakes that have waited over a second for a worker.",
             )?,
-            link_sessions: gauge(
-                "minca_host_worker_sessions",
+            sockets: registry.gauges(
+                "minca_host_sockets",
+                "Current WebSockets.",
+                &[("state", &["handshake", "open", "closing"])],
+            )?,
+            sockets_limit: registry.gauge(
+                "minca_host_sockets_limit",
+                "Maximum number of WebSockets, in all states.",
+            )?,
+            closes: registry.counters(
+                "minca_host_socket_closes_total",
+                "Closed WebSockets, by the close code that the host sent. The code is client if \
+                 the client closed first, and dropped if there was no close frame.",
+                &[("code", &["other", "client", "dropped"])],
+            )?,
+            messages: registry.counters(
+                "minca_host_socket_messages_total",
+                "WebSocket messages received.",
+                &[("kind", &["binary", "text", "ping", "pong"])],
+            )?,
+            bytes_in: socket_bytes.with_label_values(&["in"]),
+            bytes_out: socket_bytes.with_label_values(&["out"]),
+            socket_bytes,
+            message_memory: registry.gauge(
+                "minca_host_message_memory_bytes",
+                "Memory used by buffered inbound and outbound messages.",
+            )?,
+            message_memory_limit: registry.gauge(
+                "minca_host_message_memory_limit_bytes",
+                "Memory budget for buffered messages.",
+            )?,
+            limit_hits: registry.counters(
+                "minca_host_connection_limit_hits_total",
+                "Times a connection limit or timeout was enforced.",
+                &[("limit", LIMITS)],
+            )?,
+            http_requests: registry.counters(
+                "minca_host_http_requests_total",
+                "HTTP requests on the public port, including upgrades. The routes are peer, host, \
+                 description, health, preflight and other.",
+                &[("route", &["host"]), ("code", &["200", "500", "503"])],
+            )?,
+            http_duration: registry.latencies(
+                "minca_host_http_request_duration_seconds",
+                "Time from request headers to response headers.",
+                &[("route", &[])],
+            )?,
+            link_sessions: registry.gauge(
+                "minca_host_link_sessions",
                 "Open link sessions from this front-end to workers.",
             )?,
-            link_failures: counter(
-                "minca_host_worker_session_failures_total",
+            link_failures: registry.counters(
+                "minca_host_link_failures_total",
                 "Failed connection attempts and lost sessions to workers that own shards.",
-                &["reason"],
+                &[("reason", &["connect", "lost"])],
             )?,
-        })
+            link_requests: OperationMetrics::register(
+                registry,
+                (
+                    "minca_host_link_requests_total",
+                    "Handshake requests sent to workers. Errors are retried; some are normal \
+                     while shards move.",
+                ),
+                (
+                    "minca_host_link_request_duration_seconds",
+                    "Round-trip time of requests to workers. An admission may include opening \
+                     the space.",
+                ),
+                &["lookup", "admit"],
+            )?,
+        };
+        for HandshakeResult(result, fault) in HandshakeResult::ALL {
+            metrics.handshakes.with_label_values(&[result, fault]);
+        }
+        for close in CLOSES {
+            let code = close.code().to_string();
+            metrics.closes.with_label_values(&[code]);
+        }
+        metrics.http_requests.with_label_values(&["peer", "101"]);
+        Ok(metrics)
+    }
+
+    pub(crate) fn record_handshake(&self, HandshakeResult(result, fault): HandshakeResult) {
+        self.handshakes.with_label_values(&[result, fault]).inc();
     }
 
     pub(crate) fn record_limit(&self, limit: &str) {
-        self.limited.with_label_values(&[limit]).inc();
+        debug_assert!(LIMITS.contains(&limit), "unlisted limit {limit}");
+        self.limit_hits.with_label_values(&[limit]).inc();
     }
 
     pub(crate) fn record_response(&self, route: &str, status: http::StatusCode, latency: Duration) {
         self.http_requests
             .with_label_values(&[route, status.as_str()])
             .inc();
-        self.http_seconds
+        self.http_duration
             .with_label_values(&[route])
             .observe(latency.as_secs_f64());
     }
@@ -139,44 +207,5 @@ impl FrontMetrics {
     /// Counts a socket in `state` until the guard is dropped.
     pub(crate) fn socket_in(&self, state: &str) -> GaugeGuard {
         GaugeGuard::new(self.sockets.with_label_values(&[state]))
-    }
-}
-
-/// Adds one to a gauge until dropped.
-pub(crate) struct GaugeGuard(IntGauge);
-
-impl GaugeGuard {
-    pub(crate) fn new(gauge: IntGauge) -> Self {
-        gauge.inc();
-        Self(gauge)
-    }
-}
-
-impl Drop for GaugeGuard {
-    fn drop(&mut self) {
-        self.0.dec();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_metric_registers_once() {
-        let registry = Registry::new();
-        let metrics = FrontMetrics::register(&registry).unwrap();
-        metrics.record_limit("sockets");
-        let open = metrics.socket_in("open");
-        assert_eq!(metrics.sockets.with_label_values(&["open"]).get(), 1);
-        drop(open);
-        assert_eq!(metrics.sockets.with_label_values(&["open"]).get(), 0);
-        assert!(FrontMetrics::register(&registry).is_err());
-        let names: Vec<_> = registry
-            .gather()
-            .iter()
-            .map(|family| family.name().to_owned())
-            .collect();
-        assert!(names.contains(&"minca_host_limited_total".to_owned()));
     }
 }

@@ -10,6 +10,7 @@ use crate::limits::sockets::SocketRegistry;
 use crate::limits::suspended::SuspendedAddresses;
 use crate::metrics::FrontMetrics;
 use crate::routing::{Directory, Router};
+use instrumentation::gauge_value;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tokio::sync::{Semaphore, watch};
@@ -54,6 +55,10 @@ impl Shared {
         metrics: FrontMetrics,
     ) -> Self {
         let limits = config.limits;
+        metrics.sockets_limit.set(gauge_value(limits.sockets));
+        metrics
+            .message_memory_limit
+            .set(gauge_value(limits.message_memory));
         Self {
             limits,
             timeouts: config.timeouts,

@@ -239,7 +239,7 @@ async fn cost(count: usize, rate: u32) -> Cost {
         for &id in &workers {
             writes.push(
                 cluster[id]
-                    .metric(r#"minca_host_versions_total{answer="stands"}"#)
+                    .metric(r#"minca_host_versions_total{result="stands"}"#)
                     .await,
             );
         }

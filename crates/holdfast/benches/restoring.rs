@@ -70,6 +70,6 @@ async fn restored() -> usize {
     let answer = http(METRICS, request, Duration::from_secs(10)).await;
     let metrics = String::from_utf8(answer.unwrap().body).unwrap();
     let mut lines = metrics.lines();
-    let count = lines.find_map(|line| line.strip_prefix("minca_host_restored_spaces_total "));
+    let count = lines.find_map(|line| line.strip_prefix("minca_host_spaces_restored_total "));
     count.unwrap().parse().unwrap()
 }

@@ -24,6 +24,7 @@ mod secret;
 mod settings;
 mod store;
 mod sync;
+mod tracing;
 pub mod units;
 
 pub use bucket::{BucketAddressing, BucketConfig, BucketConfigError};
@@ -40,3 +41,4 @@ pub use resources::{LimitReport, Resources, TooFewDescriptors, raise_descriptor_
 pub use settings::{Config, LogConfig, LogFormat, ProxyConfig};
 pub use store::{StoreConfig, StoreConfigError};
 pub use sync::SyncConfig;
+pub use tracing::TracingConfig;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use backon::{ExponentialBuilder, Retryable};
 use store::postgres::{Migrated, migrate};
 use store::{
-    AuditTrail, HostingStore, OpenError, PostgresStore, RecoveryStore, SqliteReader, SqliteStore,
-    Store, lock_folder,
+    AuditTrail, HostingStore, OpenError, PoolMetrics, PostgresStore, RecoveryStore, SqliteReader,
+    SqliteStore, Store, StoreMetrics, lock_folder,
 };
 
 use crate::config::{Config, StoreConfigError};
@@ -65,6 +65,13 @@ impl Database {
     /// # Errors
     /// [`DatabaseError`].
     pub async fn open(config: &Config) -> Result<Database, DatabaseError> {
+        Database::open_with_pool_metrics(config, None).await
+    }
+
+    pub(crate) async fn open_with_pool_metrics(
+        config: &Config,
+        metrics: Option<PoolMetrics>,
+    ) -> Result<Database, DatabaseError> {
         data_folder::check(config)?;
         let in_folder = |source| in_folder(config, source);
         let Some(options) = config.postgres()? else {
@@ -73,6 +80,7 @@ impl Database {
         };
         let folder = (!config.is_stateless()).then(|| lock_folder(&config.data));
         let folder = folder.transpose().map_err(in_folder)?;
+        let options = options.with_metrics(metrics);
         let store = PostgresStore::open(&options).await.map_err(with_remedy)?;
         Ok(Database::of(store, folder, true))
     }
@@ -90,6 +98,17 @@ impl Database {
         };
         let store = PostgresStore::open(&options).await.map_err(with_remedy)?;
         Ok(Database::of(store, None, true))
+    }
+
+    /// Records every operation in `metrics`.
+    pub(crate) fn with_metrics(self, metrics: &StoreMetrics) -> Database {
+        Database {
+            store: metrics.instrument::<dyn Store>(self.store),
+            hosting: metrics.instrument::<dyn HostingStore>(self.hosting),
+            audit: metrics.instrument::<dyn AuditTrail>(self.audit),
+            recovery: metrics.instrument::<dyn RecoveryStore>(self.recovery),
+            ..self
+        }
     }
 
     fn of(

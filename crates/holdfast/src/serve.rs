@@ -24,7 +24,7 @@ pub(crate) struct ServeArgs {
 /// Runs the host until a signal arrives, then shuts it down gracefully.
 pub(crate) async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCode> {
     let mut loaded = Loaded::load(matches, &Environment::of_process())?;
-    telemetry::init(&loaded.config.log)?;
+    let _telemetry = telemetry::init(&loaded.config.log, &loaded.config.tracing)?;
     for (_, report) in loaded.fit(Resources::detect()) {
         match report? {
             LimitReport::Sufficient(text) => tracing::info!("{text}"),

@@ -2,11 +2,8 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use prometheus::{
-    GaugeVec, HistogramVec, IntCounterVec, IntGaugeVec, Registry, register_gauge_vec_with_registry,
-    register_histogram_vec_with_registry, register_int_counter_vec_with_registry,
-    register_int_gauge_vec_with_registry,
-};
+use instrumentation::Registry;
+use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts};
 
 /// The metrics of all jobs in a process.
 #[derive(Clone, Debug)]
@@ -23,38 +20,35 @@ impl JobMetrics {
     /// # Errors
     /// If they are already registered there.
     pub fn register(registry: &Registry) -> prometheus::Result<JobMetrics> {
+        let duration = HistogramOpts::new(
+            "minca_host_job_duration_seconds",
+            "Duration of background job runs, including time paused or waiting for a lock.",
+        );
+        let duration = duration.buckets(vec![0.01, 0.1, 1.0, 10.0, 60.0, 600.0]);
+        let last_success = Opts::new(
+            "minca_host_job_last_success_timestamp_seconds",
+            "Unix time of a background job's last successful run. A job without work does not \
+             run. Aggregate with max.",
+        );
         Ok(JobMetrics {
-            runs: register_int_counter_vec_with_registry!(
+            runs: registry.counters(
                 "minca_host_job_runs_total",
-                "Finished runs of a background job",
-                &["name", "outcome"],
-                registry
+                "Finished background job runs. The result is ok, error, panic or timeout.",
+                &[("name", &[]), ("result", &[])],
             )?,
-            duration: register_histogram_vec_with_registry!(
-                "minca_host_job_duration_seconds",
-                "Duration of a background job's runs",
-                &["name"],
-                vec![0.01, 0.1, 1.0, 10.0, 60.0, 600.0],
-                registry
-            )?,
-            last_success: register_gauge_vec_with_registry!(
-                "minca_host_job_last_success_timestamp_seconds",
-                "Unix time of a background job's last successful run",
-                &["name"],
-                registry
-            )?,
-            failing: register_int_gauge_vec_with_registry!(
-                "minca_host_job_failing",
-                "Items of a background job whose last run failed",
-                &["name"],
-                registry
+            duration: registry.add(HistogramVec::new(duration, &["name"])?)?,
+            last_success: registry.add(GaugeVec::new(last_success, &["name"])?)?,
+            failing: registry.gauges(
+                "minca_host_job_failing_items",
+                "Items of a background job, such as spaces, whose last run failed.",
+                &[("name", &[])],
             )?,
         })
     }
 
-    /// The job's runs with this outcome: `ok`, `error`, `panic` or `timeout`.
-    pub fn runs(&self, name: &str, outcome: &str) -> u64 {
-        self.runs.with_label_values(&[name, outcome]).get()
+    /// The job's runs with this result: `ok`, `error`, `panic` or `timeout`.
+    pub fn runs(&self, name: &str, result: &str) -> u64 {
+        self.runs.with_label_values(&[name, result]).get()
     }
 
     /// The number of the job's keys whose last run failed.
@@ -64,17 +58,17 @@ impl JobMetrics {
 
     /// Exports zeros, so that the first failure shows as an increase.
     pub(crate) fn initialize(&self, name: &str) {
-        for outcome in ["ok", "error", "panic", "timeout"] {
-            self.runs.with_label_values(&[name, outcome]);
+        for result in ["ok", "error", "panic", "timeout"] {
+            self.runs.with_label_values(&[name, result]);
         }
         self.set_failing(name, 0);
     }
 
-    pub(crate) fn record(&self, name: &str, outcome: &str, elapsed: Duration) {
-        self.runs.with_label_values(&[name, outcome]).inc();
+    pub(crate) fn record(&self, name: &str, result: &str, elapsed: Duration) {
+        self.runs.with_label_values(&[name, result]).inc();
         let duration = self.duration.with_label_values(&[name]);
         duration.observe(elapsed.as_secs_f64());
-        if outcome == "ok" {
+        if result == "ok" {
             let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
             self.last_success.with_label_values(&[name]).set(now);
         }

@@ -19,8 +19,8 @@ pub enum ToWorker {
         /// The space. An unknown space takes as long to look up.
         space: ContentId,
     },
-    /// A peer has authenticated (04 §5.3 steps 4–6). Answered with `Admitted`, `Refused` or
-    /// `NotOwner`.
+    /// A peer has authenticated (04 §5.3 steps 4–6). Answered with `Admitted`, `Refused`,
+    /// `Limited` or `NotOwner`.
     Admit {
         /// The socket.
         connection: ConnectionId,
@@ -80,6 +80,12 @@ pub enum ToFront {
         connection: ConnectionId,
         /// The close code (04 §4).
         code: u16,
+    },
+    /// The peer is over a per-space or per-address limit. Like `Refused` with 1013, except that
+    /// metrics do not count it as the host's fault.
+    Limited {
+        /// The socket.
+        connection: ConnectionId,
     },
     /// This worker does not own the space's shard. The front-end sends `Closed`, refreshes its
     /// shard map and retries.
@@ -163,6 +169,7 @@ impl ToFront {
             Self::ReadPolicy { request, .. } => request,
             Self::Admitted { connection }
             | Self::Refused { connection, .. }
+            | Self::Limited { connection }
             | Self::NotOwner { connection }
             | Self::Send { connection, .. }
             | Self::SendPriority { connection, .. }

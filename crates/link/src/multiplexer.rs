@@ -272,9 +272,11 @@ impl State {
                     .connections_by_address
                     .get(&address)
                     .map_or(0, |it| *it);
-                if self.connections.len() >= self.limits.connections
-                    || count >= self.limits.connections_per_address
-                {
+                if count >= self.limits.connections_per_address {
+                    self.enqueue(origin, ToFront::Limited { connection });
+                    return None;
+                }
+                if self.connections.len() >= self.limits.connections {
                     let code = TRY_AGAIN_LATER;
                     self.enqueue(origin, ToFront::Refused { connection, code });
                     return None;

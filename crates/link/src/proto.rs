@@ -89,6 +89,7 @@ impl From<Frame<ToFront>> for pb::ToFront {
             ToFront::ReadPolicy { policy, .. } => Kind::ReadPolicy(policy.into()),
             ToFront::Admitted { .. } => Kind::Admitted(pb::Empty {}),
             ToFront::Refused { code, .. } => Kind::Refused(pb::Close { code: code.into() }),
+            ToFront::Limited { .. } => Kind::Limited(pb::Empty {}),
             ToFront::NotOwner { .. } => Kind::NotOwner(pb::Empty {}),
             ToFront::Send { bytes, .. } => Kind::Send(fragment(bytes)),
             ToFront::SendPriority { bytes, .. } => Kind::SendPriority(fragment(bytes)),
@@ -115,6 +116,7 @@ impl pb::ToFront {
                 connection,
                 code: close.code.try_into().ok()?,
             },
+            Kind::Limited(_) => ToFront::Limited { connection },
             Kind::NotOwner(_) => ToFront::NotOwner { connection },
             Kind::Send(fragment) => ToFront::Send {
                 connection,
@@ -225,6 +227,7 @@ mod tests {
         check(policy(ReadPolicy::Private { read_key: peer }), 0, &[b"\x12\x3b\x1a\x39", did], read);
         check(ToFront::Admitted { connection }, 0, &[b"\x1a\x00"], read);
         check(ToFront::Refused { connection, code: 1013 }, 0, &[b"\x22\x03\x08\xf5\x07"], read);
+        check(ToFront::Limited { connection }, 0, &[b"\x5a\x00"], read);
         check(ToFront::NotOwner { connection }, 0, &[b"\x2a\x00"], read);
         check(ToFront::Send { connection, bytes: hi() }, 0, &[b"\x32\x04\x0a\x02hi"], read);
         check(ToFront::SendPriority { connection, bytes: hi() }, 5, &[b"\x3a\x06\x0a\x02hi\x10\x05"], read);

@@ -58,6 +58,7 @@ impl Message for ToFront {
             Self::ReadPolicy { .. } => Lane::Lookup,
             Self::Admitted { .. }
             | Self::Refused { .. }
+            | Self::Limited { .. }
             | Self::NotOwner { .. }
             | Self::Credit { .. }
             | Self::Throttled { .. } => Lane::Control,

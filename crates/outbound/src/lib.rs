@@ -25,14 +25,20 @@ static SYSTEM_ROOTS: LazyLock<CertificateResult> = LazyLock::new(|| {
     roots
 });
 
-/// Trusts the system's CAs, those in `SSL_CERT_FILE` and `SSL_CERT_DIR`, and `extra_roots`. The
-/// files are read once per process. Having no CAs is not an error, so plain HTTP works without them.
+/// The system's CAs and those in `SSL_CERT_FILE` and `SSL_CERT_DIR`, read once per process.
+pub fn system_roots() -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(SYSTEM_ROOTS.certs.iter().cloned());
+    roots
+}
+
+/// Trusts [`system_roots`] and `extra_roots`. Having no CAs is not an error, so plain HTTP works
+/// without them.
 ///
 /// # Errors
 /// One of `extra_roots` is malformed.
 pub fn tls_config(extra_roots: &[CertificateDer<'static>]) -> io::Result<ClientConfig> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(SYSTEM_ROOTS.certs.iter().cloned());
+    let mut roots = system_roots();
     for root in extra_roots {
         roots.add(root.clone()).map_err(io::Error::other)?;
     }

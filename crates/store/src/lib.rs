@@ -26,6 +26,7 @@ mod folder;
 mod holding;
 mod lease;
 mod maintenance;
+mod metrics;
 pub mod postgres;
 mod proving;
 mod rate_limits;
@@ -39,6 +40,7 @@ mod segments;
 mod sqlite;
 mod subscriptions;
 mod suspending;
+mod totals;
 mod waiting;
 
 use std::sync::Arc;
@@ -54,7 +56,7 @@ use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
 
-pub use around::{Answer, Around, Step, StepKind, StoreAround};
+pub use around::{Answer, Around, Call, Step, StepKind, StoreAround};
 pub use audit::{AUDIT_SECONDS, AuditEntry, AuditTrail, AuditedCall, CallEnd};
 pub use clock::{ClockProblem, ClockState, ClockStatus, ClockStore, RetentionClock, check_clock};
 pub use cluster::notifications::{Listener, Topic};
@@ -67,6 +69,7 @@ pub use files::{DroppedFile, FileUpload, KeptFile};
 pub use folder::{make_folder, sync_folder};
 pub use lease::{Holder, LeaderLease, Lease, Shard, TakeLease};
 pub use maintenance::{MaintenanceStore, are_references_known};
+pub use metrics::{PoolMetrics, StoreMetrics};
 pub use postgres::{PostgresReader, PostgresStore};
 pub use proving::Tally;
 pub use rate_limits::{RateLimit, RateLimitStore};
@@ -84,6 +87,7 @@ pub use sqlite::{
 pub use subscriptions::{
     AcceptedRequest, OverdueSubscription, SubscriptionChange, Subscriptions, Written,
 };
+pub use totals::Totals;
 
 /// After so many segments of a store writer, the small ones are worth putting together.
 pub(crate) const SEGMENTS_TO_COMPACT: u64 = 64;

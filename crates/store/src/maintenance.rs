@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use hosting::policy::Policy;
 
-use crate::{HostingStore, LeaderLease, StoreError};
+use crate::{HostingStore, LeaderLease, StoreError, Totals};
 
 /// How long pending passes can delay deletions, in seconds. Passes are applied in order, so those
 /// pending after that are newer. Without a bound, one busy account could block all deletions.
@@ -31,6 +32,9 @@ pub trait MaintenanceStore: Send + Sync {
     /// Records that passes were pending at `seen_at`, or that none are. Returns since when every check
     /// has found some. Times are in seconds since 1970.
     async fn track_pass_backlog(&self, seen_at: Option<u64>) -> Result<Option<u64>, StoreError>;
+
+    /// Counts all spaces and subscriptions, with a scan of both tables. `now` is in seconds since 1970.
+    async fn totals(&self, policy: &Policy, now: u64) -> Result<Totals, StoreError>;
 }
 
 /// Whether references to spaces are known well enough to delete anything: no restore is pending, and the

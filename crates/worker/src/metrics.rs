@@ -1,301 +1,344 @@
-//! Worker metrics (08 §21). No label names a space, a DID or an address.
+//! Worker metrics (08 §21). No label contains a space id, a DID or an address.
 
 use bucket::DeletionLog;
 use engine::{Answer, Count};
+use instrumentation::Registry;
 use jobs::JobMetrics;
 use prometheus::{
-    Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
+    Counter, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec,
 };
 
-/// A worker's metrics.
+/// The limits that the engine, the parser and a space's admission enforce.
+const LIMITS: &[&str] = &[
+    "carry_space_bytes",
+    "cpu",
+    "file_reply_timeout",
+    "file_requests",
+    "hello_collections",
+    "hello_rate",
+    "ignored",
+    "invalid_who",
+    "live",
+    "malformed",
+    "not_hosted",
+    "parse_memory",
+    "peers",
+    "quota_frozen",
+    "quota_full",
+    "reconcile_malformed",
+    "reconciled_malformed",
+    "refusals",
+    "replacements",
+    "request_rate",
+    "send_backlog",
+    "session",
+    "stored_ids",
+    "versions",
+    "waiting",
+    "want_ids",
+    "who_rate",
+    "who_timeout",
+];
+
+const VERSION_RESULTS: &[&str] = &[
+    "stands",
+    "withdrawn",
+    "unsettled",
+    "later",
+    "refused",
+    "duplicate",
+];
+
+const FETCH_RESULTS: &[&str] = &[
+    "stored",
+    "no_source",
+    "over_quota",
+    "upload_failed",
+    "corrupt",
+    "timeout",
+];
+
+/// A worker's metrics, described by their help texts. Clones share their values.
 #[derive(Clone, Debug)]
 pub struct WorkerMetrics {
-    /// Versions by the answer they got: stands, withdrawn, unsettled, later, refused, held.
+    pub ack_duration: Histogram,
     pub versions: IntCounterVec,
-    /// Versions that don't stand, by the answer they got and the protocol's reason.
-    pub reasons: IntCounterVec,
-    /// Seconds from a version's arrival to its `stored`.
-    pub ack_seconds: Histogram,
-    /// Limit violations, by limit.
-    pub limited: IntCounterVec,
-    /// File fetches by outcome: `kept`; `nobody-has-it`, `no-room` and `not-put`, which are retried
-    /// later; `garbage` and `given-up`, which are retried with another peer.
-    pub files: IntCounterVec,
-    /// Files waiting to be fetched, and the age of the oldest in seconds.
-    pub files_waiting: IntGauge,
-    pub oldest_waiting_file: IntGauge,
-    /// Bytes of files, `kept` and `served`.
-    pub file_bytes: IntCounterVec,
-    /// Failed commits. Their versions are judged again.
-    pub commits_failed: IntCounter,
-    /// Failed store operations, by kind.
-    pub store_failures: IntCounterVec,
-    /// Accepted versions that the store could not write.
-    pub unplaceable: IntCounter,
-    /// Spaces by temperature. `open` spaces are in memory.
-    pub spaces: IntGaugeVec,
-    /// Open spaces with versions that wait for a `missing` or `refused` dependency.
-    pub stalled_spaces: IntGaugeVec,
-    /// Estimated memory of open spaces, and its limit, in bytes.
+    pub version_reasons: IntCounterVec,
+    pub dropped_versions: IntCounter,
+    pub commits: IntCounterVec,
+    pub commit_duration: Histogram,
+    pub commit_group_size: Histogram,
+    pub verifications: IntCounterVec,
+    pub verification_duration: Histogram,
+    pub cpu_queue: IntGauge,
+    pub cpu_threads: IntGauge,
+    pub cpu_busy: Counter,
+    pub limit_hits: IntCounterVec,
+    pub connections: IntGauge,
+    /// Set by the creator of the link, which enforces it.
+    pub connections_limit: IntGauge,
+    pub open_spaces: IntGauge,
+    pub space_opens: IntCounterVec,
+    pub space_open_duration: Histogram,
     pub memory: IntGauge,
-    pub memory_budget: IntGauge,
-    /// Spaces that wait for memory to be opened.
+    pub memory_limit: IntGauge,
     pub waiting_for_memory: IntGauge,
-    /// Results of memory pressure: `closed`, `given-back`, or `refused` after a timeout.
-    pub memory_pressure: IntCounterVec,
-    /// Shards whose lease this worker holds.
-    pub shards: IntGauge,
-    /// Shards of the whole cluster without a lease, as this worker last saw it.
+    pub memory_reclaims: IntCounterVec,
+    pub stalled_spaces: IntGaugeVec,
+    pub file_fetches: IntCounterVec,
+    pub file_bytes: IntCounterVec,
+    pub pending_files: IntGauge,
+    pub oldest_pending_file: IntGauge,
+    pub total_shards: IntGauge,
+    pub owned_shards: IntGauge,
     pub unowned_shards: IntGauge,
-    /// Shard leases that this worker `acquired`, `released` or `lost`.
-    pub shard_changes: IntCounterVec,
-    /// Seconds that a handover waited for the shard's spaces to close.
-    pub handover_seconds: Histogram,
-    /// Seconds of flush (`write`) and compaction (`rewrite`) lag, and their healthy maximums.
-    pub bucket_lag: IntGaugeVec,
-    pub bucket_lag_bound: IntGaugeVec,
-    /// Segments written.
-    pub segments: IntCounter,
-    /// 1 while compaction, deletion and scrubbing are paused, otherwise 0.
-    pub paused: IntGauge,
-    /// Space compactions: `done`, `failed`.
-    pub compactions: IntCounterVec,
-    /// Deletions by kind.
-    pub deletions: DeletionLog,
-    /// Seconds by which the retention clock holds deletions back.
-    pub clock_lag: IntGauge,
-    /// Passes applied: `counts`, `none` (removed), `unreadable`.
-    pub passes: IntCounterVec,
-    /// Spaces scrubbed: `good`, `mended`, `differs`, `failed`, `too_large`.
-    pub scrubs: IntCounterVec,
-    /// Seconds since the least recently scrubbed space was scrubbed.
-    pub oldest_scrub: IntGauge,
-    /// Spaces restored from the bucket.
-    pub restored: IntCounter,
-    /// Segments found missing or damaged during a restore.
+    pub lease_changes: IntCounterVec,
+    pub handover_duration: Histogram,
+    pub leader: IntGauge,
+    pub backup_lag: IntGaugeVec,
+    pub backup_lag_threshold: IntGaugeVec,
+    pub segments_written: IntCounter,
     pub segments_lost: IntCounter,
-    /// Other writers' segments pulled: `read`, `waits` (for dependencies), `damaged`, `too_large`.
-    pub pulled: IntCounterVec,
-    /// Runs of background jobs.
+    pub segments_pulled: IntCounterVec,
+    pub compactions: IntCounterVec,
+    pub paused: IntGauge,
+    pub scrubs: IntCounterVec,
+    pub oldest_scrub: IntGauge,
+    pub restored: IntCounter,
+    pub deletions: DeletionLog,
+    pub clock_lag: IntGauge,
+    pub passes: IntCounterVec,
     pub jobs: JobMetrics,
 }
 
 impl WorkerMetrics {
-    /// Creates and registers the metrics.
+    /// Creates and registers the metrics, including those of background jobs.
     ///
     /// # Errors
     /// If one of the names is already registered.
     pub fn register(registry: &Registry) -> prometheus::Result<WorkerMetrics> {
-        let counters = |name: &str, help: &str, label: &str| {
-            IntCounterVec::new(Opts::new(name, help), &[label])
-        };
-        let buckets = vec![
-            0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
-        ];
-        let ack_seconds = HistogramOpts::new(
-            "minca_host_ack_seconds",
-            "Time from receiving a version to acknowledging it",
-        )
-        .buckets(buckets);
-        let metrics = WorkerMetrics {
-            versions: counters(
+        let group_size = HistogramOpts::new(
+            "minca_host_commit_group_size",
+            "Commits that shared one database transaction.",
+        );
+        let group_size = group_size.buckets(prometheus::exponential_buckets(1.0, 2.0, 7)?);
+        Ok(WorkerMetrics {
+            ack_duration: registry.latency(
+                "minca_host_write_ack_duration_seconds",
+                "Time from receiving a version to acknowledging it, in whole milliseconds.",
+            )?,
+            versions: registry.counters(
                 "minca_host_versions_total",
-                "Versions by the answer they got",
-                "answer",
+                "Versions judged, by the protocol's verdict.",
+                &[("result", VERSION_RESULTS)],
             )?,
-            reasons: IntCounterVec::new(
-                Opts::new(
-                    "minca_host_reasons_total",
-                    "Versions that don't stand, by answer and reason",
-                ),
-                &["answer", "reason"],
+            version_reasons: registry.counters(
+                "minca_host_version_reasons_total",
+                "Versions with the result refused, later or withdrawn, by the protocol's reason.",
+                &[("result", &[]), ("reason", &[])],
             )?,
-            ack_seconds: Histogram::with_opts(ack_seconds)?,
-            limited: counters(
-                "minca_host_sync_limited_total",
-                "Sync limit violations, by limit",
-                "limit",
+            dropped_versions: registry.counter(
+                "minca_host_versions_dropped_total",
+                "Valid versions that could not be stored. Any increase is a bug.",
             )?,
-            files: counters(
-                "minca_host_files_total",
-                "File fetches, by outcome",
-                "outcome",
+            commits: registry.counters(
+                "minca_host_commits_total",
+                "Commits of one space's batch of versions. Errors are retried. A commit is fenced \
+                 if the lease or the space is gone.",
+                &[("result", &["ok", "error", "fenced"])],
             )?,
-            files_waiting: IntGauge::new(
-                "minca_host_files_waiting",
-                "Referenced files waiting to be fetched, capped at 10000",
+            commit_duration: registry.latency(
+                "minca_host_commit_duration_seconds",
+                "Duration of commits, including the wait for a group commit.",
             )?,
-            oldest_waiting_file: IntGauge::new(
-                "minca_host_oldest_waiting_file_seconds",
-                "Age of the oldest file waiting to be fetched",
+            commit_group_size: registry.add(Histogram::with_opts(group_size)?)?,
+            verifications: registry.counters(
+                "minca_host_verifications_total",
+                "Versions whose format and signature were checked.",
+                &[("result", &["valid", "invalid", "error"])],
             )?,
-            file_bytes: counters(
-                "minca_host_file_bytes_total",
-                "Bytes of files put in the bucket and sent to peers",
-                "way",
+            verification_duration: registry.latency(
+                "minca_host_verification_duration_seconds",
+                "Time to verify one message's versions, including the wait for a thread.",
             )?,
-            commits_failed: IntCounter::new(
-                "minca_host_commits_failed_total",
-                "Commits that failed",
+            cpu_queue: registry.gauge(
+                "minca_host_cpu_pool_queued_tasks",
+                "Verification and parsing tasks that wait for a thread.",
             )?,
-            store_failures: counters(
-                "minca_host_store_failures_total",
-                "Failed database operations, by kind",
-                "step",
+            cpu_threads: registry.gauge(
+                "minca_host_cpu_pool_threads",
+                "Threads for verification and parsing.",
             )?,
-            unplaceable: IntCounter::new(
-                "minca_host_unplaceable_total",
-                "Accepted versions that the database could not store",
+            cpu_busy: registry.add(Counter::new(
+                "minca_host_cpu_pool_busy_seconds_total",
+                "Time that the verification and parsing threads spent running tasks.",
+            )?)?,
+            limit_hits: registry.counters(
+                "minca_host_sync_limit_hits_total",
+                "Times a sync limit or quota was enforced, or a message was ignored.",
+                &[("limit", LIMITS)],
             )?,
-            spaces: IntGaugeVec::new(
-                Opts::new("minca_host_spaces", "Spaces by temperature"),
-                &["temperature"],
+            connections: registry.gauge(
+                "minca_host_worker_connections",
+                "Device connections routed to this worker.",
             )?,
-            stalled_spaces: IntGaugeVec::new(
-                Opts::new(
-                    "minca_host_stalled_spaces",
-                    "Open spaces in which members' versions wait for a missing or refused version",
-                ),
-                &["dependency"],
+            connections_limit: registry.gauge(
+                "minca_host_worker_connections_limit",
+                "Maximum device connections of this worker, from all front-ends.",
             )?,
-            memory: IntGauge::new(
+            open_spaces: registry.gauge("minca_host_open_spaces", "Spaces in memory.")?,
+            space_opens: registry.counters(
+                "minca_host_space_opens_total",
+                "Attempts to load a space into memory. The result is unavailable while the \
+                 database is down or the shard moves; the front-end then retries.",
+                &[(
+                    "result",
+                    &["ok", "not_found", "unavailable", "no_memory", "error"],
+                )],
+            )?,
+            space_open_duration: registry.latency(
+                "minca_host_space_open_duration_seconds",
+                "Time to open a space successfully, including the wait for memory.",
+            )?,
+            memory: registry.gauge(
                 "minca_host_space_memory_bytes",
-                "Estimated memory used by open spaces",
+                "Estimated memory used by open spaces.",
             )?,
-            memory_budget: IntGauge::new(
-                "minca_host_space_memory_budget_bytes",
-                "Memory budget for open spaces",
+            memory_limit: registry.gauge(
+                "minca_host_space_memory_limit_bytes",
+                "Memory budget for open spaces.",
             )?,
-            waiting_for_memory: IntGauge::new(
-                "minca_host_spaces_waiting",
-                "Spaces that wait for memory to be opened",
+            waiting_for_memory: registry.gauge(
+                "minca_host_spaces_waiting_for_memory",
+                "Spaces that cannot open until memory is free.",
             )?,
-            memory_pressure: counters(
-                "minca_host_space_memory_short_total",
-                "Spaces closed, shrunk or refused under memory pressure",
-                "done",
+            memory_reclaims: registry.counters(
+                "minca_host_space_memory_reclaims_total",
+                "Idle spaces evicted, and active spaces shrunk, under memory pressure.",
+                &[("action", &["evict", "shrink"])],
             )?,
-            shards: IntGauge::new("minca_host_shards", "Shards whose lease this process holds")?,
-            unowned_shards: IntGauge::new(
-                "minca_host_unowned_shards",
-                "Shards of the cluster that no process holds a lease on",
+            stalled_spaces: registry.gauges(
+                "minca_host_stalled_spaces",
+                "Open spaces in which members' versions wait for a missing or refused version.",
+                &[("dependency", &["missing", "refused"])],
             )?,
-            shard_changes: counters(
-                "minca_host_shard_changes_total",
-                "Shard leases that this worker acquired, released or lost",
-                "event",
+            file_fetches: registry.counters(
+                "minca_host_file_fetches_total",
+                "Attempts to fetch a referenced file from a device. Failures are retried.",
+                &[("result", FETCH_RESULTS)],
             )?,
-            handover_seconds: Histogram::with_opts(HistogramOpts::new(
-                "minca_host_handover_seconds",
-                "Time to finish a shard's commits and close its spaces before releasing it",
-            ))?,
-            bucket_lag: IntGaugeVec::new(
-                Opts::new(
-                    "minca_host_bucket_behind_seconds",
-                    "Age of the oldest change not yet applied to the bucket",
-                ),
-                &["what"],
+            file_bytes: registry.counters(
+                "minca_host_file_bytes_total",
+                "Bytes of files stored in the bucket (in) and served to devices (out).",
+                &[("direction", &["in", "out"])],
             )?,
-            bucket_lag_bound: IntGaugeVec::new(
-                Opts::new(
-                    "minca_host_bucket_behind_bound_seconds",
-                    "Maximum healthy lag of the bucket",
-                ),
-                &["what"],
+            pending_files: registry.gauge(
+                "minca_host_files_pending",
+                "Referenced files that are not yet in the bucket, capped at 10000.",
             )?,
-            paused: IntGauge::new(
-                "minca_host_bucket_paused",
-                "1 while compaction, deletion and scrubbing are paused",
+            oldest_pending_file: registry.gauge(
+                "minca_host_files_pending_oldest_age_seconds",
+                "Age of the oldest pending file. Aggregate with max.",
             )?,
-            compactions: counters(
+            total_shards: registry.gauge(
+                "minca_host_shards",
+                "Shards in the cluster. Aggregate with max.",
+            )?,
+            owned_shards: registry.gauge(
+                "minca_host_shards_owned",
+                "Shards for which this worker holds a valid lease.",
+            )?,
+            unowned_shards: registry.gauge(
+                "minca_host_shards_unowned",
+                "Shards in the cluster without a lease, as this worker last saw them. Aggregate \
+                 with max.",
+            )?,
+            lease_changes: registry.counters(
+                "minca_host_shard_lease_changes_total",
+                "Changes to this worker's shard leases. A lost lease expired and was taken over.",
+                &[("event", &["acquired", "released", "lost"])],
+            )?,
+            handover_duration: registry.latency(
+                "minca_host_shard_handover_duration_seconds",
+                "Time to finish a shard's commits and close its spaces before releasing it.",
+            )?,
+            leader: registry.gauge(
+                "minca_host_leader",
+                "1 while this worker holds the leader lease, otherwise 0.",
+            )?,
+            backup_lag: registry.gauges(
+                "minca_host_backup_lag_seconds",
+                "Age of the oldest change not yet applied to the bucket. Aggregate with max.",
+                &[("operation", &["flush", "compaction"])],
+            )?,
+            backup_lag_threshold: registry.gauges(
+                "minca_host_backup_lag_threshold_seconds",
+                "Highest healthy backup lag, derived from the settings. Aggregate with max.",
+                &[("operation", &["flush", "compaction"])],
+            )?,
+            segments_written: registry.counter(
+                "minca_host_segments_written_total",
+                "Segments written to the bucket.",
+            )?,
+            segments_lost: registry.counter(
+                "minca_host_segments_lost_total",
+                "Segments found missing or damaged during a restore.",
+            )?,
+            segments_pulled: registry.counters(
+                "minca_host_segments_pulled_total",
+                "Other writers' segments pulled from the bucket. A deferred segment waits for \
+                 dependencies.",
+                &[("result", &["ok", "deferred", "damaged", "too_large"])],
+            )?,
+            compactions: registry.counters(
                 "minca_host_compactions_total",
-                "Space compactions, by outcome",
-                "outcome",
+                "Compactions of one space's segments.",
+                &[("result", &["ok", "error"])],
+            )?,
+            paused: registry.gauge(
+                "minca_host_maintenance_paused",
+                "1 while compaction, deletion and scrubbing are paused. Aggregate with max.",
+            )?,
+            scrubs: registry.counters(
+                "minca_host_scrubs_total",
+                "Spaces compared with their backups. A damaged space needs an operator. The result \
+                 is files_only if the versions would not fit in memory.",
+                &[(
+                    "result",
+                    &["ok", "repaired", "damaged", "files_only", "error"],
+                )],
+            )?,
+            oldest_scrub: registry.gauge(
+                "minca_host_scrub_oldest_age_seconds",
+                "Longest time since any space was scrubbed. Aggregate with max.",
+            )?,
+            restored: registry.counter(
+                "minca_host_spaces_restored_total",
+                "Spaces restored from the bucket.",
             )?,
             deletions: DeletionLog::register(registry)?,
-            clock_lag: IntGauge::new(
+            clock_lag: registry.gauge(
                 "minca_host_retention_clock_lag_seconds",
-                "Time by which deletions are held back after a clock jump or downtime",
+                "Delay of deletions after a clock jump or downtime. Aggregate with max.",
             )?,
-            passes: counters(
+            passes: registry.counters(
                 "minca_host_passes_total",
-                "Carry-space passes applied, by result",
-                "result",
-            )?,
-            scrubs: counters(
-                "minca_host_proofs_total",
-                "Spaces scrubbed against the bucket, by outcome",
-                "outcome",
-            )?,
-            oldest_scrub: IntGauge::new(
-                "minca_host_oldest_proof_seconds",
-                "Longest time since any space was last scrubbed",
-            )?,
-            restored: IntCounter::new(
-                "minca_host_restored_spaces_total",
-                "Spaces restored from the bucket",
-            )?,
-            segments_lost: IntCounter::new(
-                "minca_host_segments_lost_total",
-                "Segments found missing or damaged during a restore",
-            )?,
-            pulled: counters(
-                "minca_host_pulled_segments_total",
-                "Other writers' segments pulled, by outcome",
-                "outcome",
-            )?,
-            segments: IntCounter::new(
-                "minca_host_segments_total",
-                "Segments written to the bucket",
+                "Passes read in carry spaces. Unreadable passes suggest that clients use a newer \
+                 format.",
+                &[("result", &["valid", "removed", "unreadable"])],
             )?,
             jobs: JobMetrics::register(registry)?,
-        };
-        registry.register(Box::new(metrics.versions.clone()))?;
-        registry.register(Box::new(metrics.reasons.clone()))?;
-        registry.register(Box::new(metrics.ack_seconds.clone()))?;
-        registry.register(Box::new(metrics.limited.clone()))?;
-        registry.register(Box::new(metrics.files.clone()))?;
-        registry.register(Box::new(metrics.files_waiting.clone()))?;
-        registry.register(Box::new(metrics.oldest_waiting_file.clone()))?;
-        registry.register(Box::new(metrics.file_bytes.clone()))?;
-        registry.register(Box::new(metrics.commits_failed.clone()))?;
-        registry.register(Box::new(metrics.store_failures.clone()))?;
-        registry.register(Box::new(metrics.unplaceable.clone()))?;
-        registry.register(Box::new(metrics.spaces.clone()))?;
-        // Exported from the start, so that zero differs from no data.
-        for dependency in ["missing", "refused"] {
-            metrics.stalled_spaces.with_label_values(&[dependency]);
-        }
-        registry.register(Box::new(metrics.stalled_spaces.clone()))?;
-        registry.register(Box::new(metrics.memory.clone()))?;
-        registry.register(Box::new(metrics.memory_budget.clone()))?;
-        registry.register(Box::new(metrics.waiting_for_memory.clone()))?;
-        registry.register(Box::new(metrics.memory_pressure.clone()))?;
-        registry.register(Box::new(metrics.shards.clone()))?;
-        for event in ["acquired", "released", "lost"] {
-            metrics.shard_changes.with_label_values(&[event]);
-        }
-        registry.register(Box::new(metrics.shard_changes.clone()))?;
-        registry.register(Box::new(metrics.unowned_shards.clone()))?;
-        registry.register(Box::new(metrics.handover_seconds.clone()))?;
-        registry.register(Box::new(metrics.bucket_lag.clone()))?;
-        registry.register(Box::new(metrics.bucket_lag_bound.clone()))?;
-        registry.register(Box::new(metrics.segments.clone()))?;
-        registry.register(Box::new(metrics.paused.clone()))?;
-        registry.register(Box::new(metrics.compactions.clone()))?;
-        registry.register(Box::new(metrics.clock_lag.clone()))?;
-        registry.register(Box::new(metrics.passes.clone()))?;
-        registry.register(Box::new(metrics.scrubs.clone()))?;
-        registry.register(Box::new(metrics.oldest_scrub.clone()))?;
-        registry.register(Box::new(metrics.restored.clone()))?;
-        registry.register(Box::new(metrics.segments_lost.clone()))?;
-        registry.register(Box::new(metrics.pulled.clone()))?;
-        Ok(metrics)
+        })
+    }
+
+    #[cfg(test)]
+    pub(crate) fn for_test() -> WorkerMetrics {
+        WorkerMetrics::register(&Registry::new()).unwrap()
     }
 
     fn count_reason(&self, answer: Answer, reason: &str) {
-        let reasons = self.reasons.with_label_values(&[label(answer), reason]);
-        reasons.inc();
+        let labels = [label(answer), reason];
+        self.version_reasons.with_label_values(&labels).inc();
     }
 
     /// Records an engine's metric event.
@@ -305,11 +348,18 @@ impl WorkerMetrics {
             Count::Refused(reason) => self.count_reason(Answer::Refused, reason),
             Count::Later(reason) => self.count_reason(Answer::Later, reason),
             Count::Withdrawn(reason) => self.count_reason(Answer::Withdrawn, reason),
-            Count::Acknowledged(millis) => self.ack_seconds.observe(millis as f64 / 1_000.0),
-            Count::Limited(limit) => self.limited.with_label_values(&[limit]).inc(),
-            Count::File(outcome) => self.files.with_label_values(&[outcome]).inc(),
-            Count::CommitFailed => self.commits_failed.inc(),
-            Count::Unplaceable => self.unplaceable.inc(),
+            Count::Acknowledged(millis) => self.ack_duration.observe(millis as f64 / 1_000.0),
+            Count::Limited(limit) => {
+                debug_assert!(LIMITS.contains(&limit), "unlisted limit {limit}");
+                self.limit_hits.with_label_values(&[limit]).inc();
+            }
+            Count::File(result) => {
+                debug_assert!(FETCH_RESULTS.contains(&result), "unlisted result {result}");
+                self.file_fetches.with_label_values(&[result]).inc();
+            }
+            // The committer counts every result.
+            Count::CommitFailed => {}
+            Count::Unplaceable => self.dropped_versions.inc(),
         }
     }
 }
@@ -321,6 +371,6 @@ fn label(answer: Answer) -> &'static str {
         Answer::Unsettled => "unsettled",
         Answer::Later => "later",
         Answer::Refused => "refused",
-        Answer::Held => "held",
+        Answer::Held => "duplicate",
     }
 }

@@ -1,7 +1,6 @@
 //! The state shared by all tasks of a worker.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bucket::Bucket;
@@ -47,8 +46,6 @@ pub(crate) struct Shared {
     pub(crate) upload_budget: UploadBudget,
     pub(crate) file_cache: FileCache,
     pub(crate) metrics: WorkerMetrics,
-    /// The number of connections, which the router reports.
-    pub(crate) connections: AtomicU64,
     pub(crate) router: mpsc::Sender<RouterCommand>,
     pub(crate) open_spaces: OpenSpaces,
     /// `None` if the host does not offer subscriptions.

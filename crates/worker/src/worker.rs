@@ -87,15 +87,13 @@ impl Worker {
         end: WorkerEnd,
         metrics: WorkerMetrics,
     ) -> Result<Worker, StartError> {
-        let monitor = Arc::new(StoreMonitor::new(
-            metrics.store_failures.clone(),
-            config.lease,
-        ));
+        let monitor = Arc::new(StoreMonitor::new(config.lease));
         let monitored = StoreAround {
             store: Arc::clone(&stores.spaces),
             around: MonitorMiddleware(Arc::clone(&monitor)),
         };
         let store: Arc<dyn Store> = Arc::new(monitored);
+        metrics.total_shards.set(store.shards().into());
         let retention = Arc::new(RetentionClock::new(Arc::clone(&store) as _, unix_seconds));
         // Before any deadline is set.
         retention.read().await?;
@@ -104,13 +102,18 @@ impl Worker {
         });
         let hosting = hosting.map(Arc::new);
         let (lease_sender, leases) = watch::channel(Leases::default());
-        let pool = Arc::new(CpuPool::start(config.verify_threads)?);
+        let pool = Arc::new(CpuPool::start(config.verify_threads, &metrics)?);
         let flush_queue = Arc::new(FlushQueue::new(FlushPolicy {
             after: config.flush_after,
             bytes: config.segment_bytes as u64,
         }));
-        let committer =
-            Committer::start(&store, &leases, &flush_queue, config.max_concurrent_commits);
+        let committer = Committer::start(
+            &store,
+            &leases,
+            &flush_queue,
+            config.max_concurrent_commits,
+            &metrics,
+        );
         let memory = Arc::new(SpaceMemory::new(config.space_memory, &metrics));
         let (router, commands) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         let shared = Arc::new(Shared {
@@ -133,7 +136,6 @@ impl Worker {
             notes: NoteVerifier::default(),
             leases,
             metrics,
-            connections: 0.into(),
             router,
             open_spaces: OpenSpaces::default(),
             hosting,

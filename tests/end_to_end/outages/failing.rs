@@ -216,7 +216,7 @@ impl Failing {
     /// Bytes of messages the host took in.
     pub(super) async fn bytes_in(&self) -> usize {
         let metrics = self.kit.metrics().await;
-        let name = "minca_host_sync_bytes_total{way=\"in\"} ";
+        let name = "minca_host_socket_bytes_total{direction=\"in\"} ";
         let taken = metrics.lines().find_map(|line| line.strip_prefix(name));
         taken.unwrap().parse().unwrap()
     }
@@ -235,7 +235,11 @@ impl Failing {
     /// How often the store failed at reading, and at committing.
     pub(super) async fn failures(&self) -> Vec<String> {
         let metrics = self.kit.metrics().await;
-        let of = |step| format!("minca_host_store_failures_total{{step=\"{step}\"}}");
+        let of = |operation| {
+            format!(
+                "minca_host_database_operations_total{{operation=\"{operation}\",result=\"error\"}}"
+            )
+        };
         let counted = [of("read"), of("commit")];
         let is_counted = |line: &&str| counted.iter().any(|name| line.starts_with(name));
         let lines = metrics.lines().filter(is_counted);

@@ -182,7 +182,7 @@ async fn one_that_stood_still_while_the_other_took_over_changes_nothing_any_more
     assert!(ended.contains("1001") || ended.contains("1013"), "{ended}");
     assert!(!member.holdings().is_stored_by(&late.id(), &host(&second)));
     until("it owns a shard again", async || {
-        super::metric(&second, "minca_host_shards").await == 1
+        super::metric(&second, "minca_host_shards_owned").await == 1
     })
     .await;
     assert!(!first.has_ended());

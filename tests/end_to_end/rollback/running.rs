@@ -52,7 +52,7 @@ impl Deployment {
 
     /// Waits until the host has written this many segments.
     async fn until_flushed(&self, count: usize) {
-        let line = format!("minca_host_segments_total {count}\n");
+        let line = format!("minca_host_segments_written_total {count}\n");
         eventually!(
             metrics_at(self.host.metrics_listening)
                 .await
@@ -122,7 +122,7 @@ async fn a_device_resends_versions_lost_in_a_failover_or_snapshot_revert() {
         assert_eq!(deployment.versions().await, Some(2));
         deployment.assert_rollbacks(count).await;
         let metrics = metrics_at(deployment.host.metrics_listening).await;
-        assert!(metrics.contains("\nminca_host_bucket_paused 1"));
+        assert!(metrics.contains("\nminca_host_maintenance_paused 1"));
     }
 }
 

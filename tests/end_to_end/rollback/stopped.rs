@@ -251,6 +251,6 @@ async fn a_version_is_backed_up_together_with_its_file() {
         host.kit
             .metrics()
             .await
-            .contains("minca_host_segments_total 1\n")
+            .contains("minca_host_segments_written_total 1\n")
     );
 }

@@ -113,7 +113,7 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        let metrics = jobs::JobMetrics::register(&prometheus::Registry::new()).unwrap();
+        let metrics = jobs::JobMetrics::register(&instrumentation::Registry::new()).unwrap();
         let runner = Runner::new(metrics.clone());
         Arc::new(list).reload_on(
             &runner,

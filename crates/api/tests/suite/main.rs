@@ -133,7 +133,7 @@ impl Host {
             policy,
             clock,
         ));
-        let job_metrics = JobMetrics::register(&prometheus::Registry::new()).unwrap();
+        let job_metrics = JobMetrics::register(&instrumentation::Registry::new()).unwrap();
         let (leadership, lease) = watch::channel(None);
         let jobs = LeaderJobs::start(Arc::clone(&service), lease, job_metrics.clone());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -143,7 +143,7 @@ impl Host {
             ..FrontConfig::default()
         };
         let (front_end, worker_end) = link::pair();
-        let metrics = FrontMetrics::register(&prometheus::Registry::new()).unwrap();
+        let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
         let identity = HostIdentity::of(key("host"));
         let listeners = vec![front::tcp(listener)];
         Host {

@@ -67,7 +67,7 @@ impl Engine {
                 at += 1;
                 continue;
             }
-            self.count(Count::File("nobody-has-it"));
+            self.count(Count::File("no_source"));
             self.forget_file(at, now);
         }
         if self.fetching.is_to_watch_room(now) {
@@ -112,7 +112,7 @@ impl Engine {
             let (more, most) = (file.lacks_room_for(), self.config.file_bytes);
             if self.fetching.is_over(more, most, is_begun) {
                 self.fetching.has_no_room();
-                self.count(Count::File("no-room"));
+                self.count(Count::File("over_quota"));
                 continue;
             }
             let Some(fetch) = Fetch::new(&file) else {
@@ -276,11 +276,11 @@ impl Engine {
                 if !was_somewhere && self.fetching.is_over(0, self.config.file_bytes, false) =>
             {
                 self.fetching.has_no_room();
-                self.count(Count::File("no-room"));
+                self.count(Count::File("over_quota"));
                 self.forget_file(at, now);
             }
             Some(Came::Whole) => self.fetching.brought(peer, id, now),
-            Some(Came::Garbage) => self.count(Count::File("garbage")),
+            Some(Came::Garbage) => self.count(Count::File("corrupt")),
         }
     }
 
@@ -309,7 +309,7 @@ impl Engine {
             .fetching
             .give_up(now, silence, slowest, rest, is_held_up);
         for _ in 0..given_up {
-            self.count(Count::File("given-up"));
+            self.count(Count::File("timeout"));
         }
         if self.keeping_files.passed(now) {
             self.fetching.is_changed = true;
@@ -404,7 +404,7 @@ impl Engine {
                 self.keeping_files.worked();
                 if is_whole {
                     self.fetching.kept(at);
-                    self.count(Count::File("kept"));
+                    self.count(Count::File("stored"));
                     self.forget_file(at, now);
                 }
             }
@@ -416,7 +416,7 @@ impl Engine {
             }
             Err(StoreFailure::Lost) => self.effects.push(Effect::Abandon),
             Err(StoreFailure::Unavailable | StoreFailure::DoesNotFit) => {
-                self.count(Count::File("not-put"));
+                self.count(Count::File("upload_failed"));
                 self.keeping_files.failed(now);
             }
         }

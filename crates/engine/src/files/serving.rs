@@ -147,7 +147,7 @@ impl Engine {
             return;
         };
         if peer.serving.len() >= self.config.max_open_file_requests {
-            self.count(Count::Limited("file-requests"));
+            self.count(Count::Limited("file_requests"));
             let missing: Vec<Part> = want.asked.parts().collect();
             return self.send_file_done(id, &want, &missing);
         }
@@ -220,7 +220,7 @@ impl Engine {
         let missing = if reply.is_complete() {
             reply.missing.unwrap_or_default()
         } else {
-            self.count(Count::Limited("file-reply-timeout"));
+            self.count(Count::Limited("file_reply_timeout"));
             let asked = reply.want.asked.parts();
             asked.filter(|part| *part >= reply.next.0).collect()
         };
@@ -234,7 +234,7 @@ impl Engine {
             let Some(peer) = self.peers.get_mut(&id) else {
                 return;
             };
-            let by_rate = (peer.rates.file_wants.free_at(), "asked-too-often");
+            let by_rate = (peer.rates.file_wants.free_at(), "request_rate");
             let (free_at, limit) = by_rate.max((self.allowances.free_at(&payer), WORK));
             if free_at > now {
                 serving.throttled_until = Some(free_at);

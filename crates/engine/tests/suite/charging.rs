@@ -42,7 +42,7 @@ fn who_makes_more_work_than_it_may_waits_and_nobody_else() {
     host.take_sent(2);
     let answered = (0..10).take_while(|_| compares(&mut host, 1)).count();
     assert_eq!(answered, 4, "the last one went over the allowance");
-    assert!(host.counts.contains(&Count::Limited("work")));
+    assert!(host.counts.contains(&Count::Limited("cpu")));
     assert!(compares(&mut host, 2));
     host.now = host.engine.next_wake().expect("a time");
     host.event(Event::Tick);
@@ -54,7 +54,7 @@ fn waits_after(host: &mut Host, peer: u64, message: Message) -> bool {
     let before = host.counts.len();
     host.hear_sync(peer, message);
     while host.step() {}
-    host.counts[before..].contains(&Count::Limited("work"))
+    host.counts[before..].contains(&Count::Limited("cpu"))
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn what_is_sent_after_a_session_is_charged_and_waits() {
         // Looking up their records costs as much as reading them.
         let mut sent = offered(&mut host);
         assert_eq!(sent, at_once);
-        let is_held = host.counts.contains(&Count::Limited("work"));
+        let is_held = host.counts.contains(&Count::Limited("cpu"));
         assert_eq!(is_held, at_once < 20);
         while sent < 20 {
             host.now = host.engine.next_wake().expect("late, and not never");
@@ -311,7 +311,7 @@ fn replaying_and_judging_is_charged_to_whoever_it_is_for() {
     host.hear_versions(2, &[others]);
     while host.step() {}
     assert_eq!(host.rows.versions.len(), 2, "that of who made no work");
-    assert!(host.counts.contains(&Count::Limited("work")));
+    assert!(host.counts.contains(&Count::Limited("cpu")));
     while host.rows.versions.len() < 3 {
         host.now = host.engine.next_wake().expect("late, and not never");
         host.event(Event::Tick);
@@ -390,7 +390,7 @@ fn taken_at_once(config: EngineConfig, has_notes: bool) -> usize {
         while host.step() {}
     }
     let at_once = host.rows.versions.len();
-    assert_eq!(host.counts.contains(&Count::Limited("work")), at_once < 10);
+    assert_eq!(host.counts.contains(&Count::Limited("cpu")), at_once < 10);
     while host.rows.versions.len() < 10 {
         host.now = host.engine.next_wake().expect("late, and not never");
         host.event(Event::Tick);
@@ -437,7 +437,7 @@ fn files_sent_are_charged_by_their_bytes() {
             served += files_done(&mut host);
         }
         assert_eq!(served, most);
-        assert_eq!(host.counts.contains(&Count::Limited("work")), most < 10);
+        assert_eq!(host.counts.contains(&Count::Limited("cpu")), most < 10);
         while served < 10 {
             host.now = host.engine.next_wake().expect("late, and not never");
             host.event(Event::Tick);

@@ -126,7 +126,7 @@ fn a_slow_bucket_delays_a_reply_and_a_hung_one_ends_it() {
             sim.stall(head_start, |_| false);
             sim.stall(stall, is_bucket_read);
             sim.completes_within(&file, 10_000);
-            assert_eq!(sim.host.limited("file-reply-timeout"), timeouts);
+            assert_eq!(sim.host.limited("file_reply_timeout"), timeouts);
         }
     }
 }
@@ -141,7 +141,7 @@ fn rate_limits_delay_replies_without_silence() {
         work_per_minute: 700,
         ..EngineConfig::default()
     };
-    for (config, limit) in [(by_requests, "asked-too-often"), (by_work, "work")] {
+    for (config, limit) in [(by_requests, "request_rate"), (by_work, "cpu")] {
         let mut sim = Simulation::new(config);
         let file = sim.download(3 << 20, 0);
         sim.completes_within(&file, 200_000);
@@ -159,7 +159,7 @@ fn requests_beyond_the_limit_are_refused_at_once_and_succeed_on_retry() {
         sim.completes_within(file, 16_000);
     }
     assert_eq!(sim.client.empty_replies(), 10);
-    assert_eq!(sim.host.limited("file-requests"), 10);
+    assert_eq!(sim.host.limited("file_requests"), 10);
 }
 
 #[test]

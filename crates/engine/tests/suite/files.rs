@@ -176,7 +176,7 @@ fn a_file_is_asked_of_who_named_it_and_kept() {
         assert!(meeting.serve(7, &[&file], nothing) > 0);
         assert!(meeting.holds(&file), "{size}");
         assert!(meeting.host.files.is_quiet());
-        assert_eq!(meeting.counted("kept"), 1);
+        assert_eq!(meeting.counted("stored"), 1);
     }
 }
 
@@ -293,7 +293,7 @@ fn garbage_is_thrown_away_and_the_chunk_asked_elsewhere() {
     };
     meeting.serve(7, &[&file], spoil);
     assert!(!meeting.holds(&file));
-    assert_eq!(meeting.counted("garbage"), 1);
+    assert_eq!(meeting.counted("corrupt"), 1);
     meeting.serve(3, &[&file], nothing);
     assert!(meeting.holds(&file));
 }
@@ -331,7 +331,7 @@ fn a_silent_peer_is_given_up_and_a_slow_one_too() {
         let want = meeting.asked(7).remove(0);
         let list = bytes_of(&file, Part::List).expect("a list");
         for at in 0.. {
-            if meeting.counted("given-up") > 0 {
+            if meeting.counted("timeout") > 0 {
                 break;
             }
             assert!(at < 30, "{trickles}");
@@ -373,7 +373,7 @@ fn who_is_held_up_here_is_asked_again_soon() {
             meeting.host.hear_sync(7, Message::Want(want));
         }
         meeting.pass(30_000);
-        assert_eq!(meeting.counted("given-up"), 1);
+        assert_eq!(meeting.counted("timeout"), 1);
         let mut waited = 0;
         while meeting.asked(7).is_empty() {
             assert!(waited < 600, "never");
@@ -391,7 +391,7 @@ fn a_slow_uplink_gets_its_file_through_as_long_as_it_sends() {
     meeting.push("a", &[named(&file)]);
     // 5 kB a second.
     meeting.serve_slowly(7, &file, MAX_FILE_BYTES as u64 / 5);
-    assert_eq!(meeting.counted("given-up"), 0);
+    assert_eq!(meeting.counted("timeout"), 0);
     assert!(meeting.holds(&file));
 }
 
@@ -402,13 +402,13 @@ fn who_brings_other_things_than_what_is_due_is_given_up() {
     meeting.push("a", &[named(&film)]);
     let _list = meeting.asked(7);
     for at in 0..6 {
-        assert_eq!(meeting.counted("given-up"), 0, "{at}");
+        assert_eq!(meeting.counted("timeout"), 0, "{at}");
         let file = stored(1 + at, 8);
         meeting.push(&format!("b{at}"), &[named(&file)]);
         assert_eq!(meeting.serve(7, &[&file], nothing), 1);
         meeting.pass(10_000);
     }
-    assert_eq!(meeting.counted("given-up"), 1);
+    assert_eq!(meeting.counted("timeout"), 1);
     assert!(!meeting.holds(&film) && meeting.holds(&file));
 }
 
@@ -428,7 +428,7 @@ fn what_came_of_a_part_is_kept_until_others_need_the_room() {
             meeting.done(7, &want, Vec::new());
         }
         meeting.pass(30_000);
-        assert_eq!(meeting.counted("given-up"), 1);
+        assert_eq!(meeting.counted("timeout"), 1);
         assert!(!meeting.host.files.is_quiet());
         if is_needed {
             assert!(std::mem::take(&mut meeting.host.files.watches_room));

@@ -70,7 +70,10 @@ fn throttled_hellos_get_one_late_answer_and_block_nothing() {
     for _ in 0..500 {
         host.hear_sync(2, hello(&[], false));
     }
-    assert_eq!((hellos(&mut host).len(), host.limited("hellos")), (30, 470));
+    assert_eq!(
+        (hellos(&mut host).len(), host.limited("hello_rate")),
+        (30, 470)
+    );
     // A reply does not cancel the answer that is owed.
     host.hear_sync(2, hello(&[], true));
     let version = pen.write(&Draft::first("a", "one"));
@@ -138,7 +141,7 @@ fn long_collection_names_lower_the_hello_rate() {
         host.hear_sync(2, hello(&[], false));
         host.take_sent(2);
     }
-    assert!(host.limited("hellos") > 0);
+    assert!(host.limited("hello_rate") > 0);
 }
 
 #[test]

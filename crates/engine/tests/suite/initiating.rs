@@ -211,7 +211,7 @@ fn a_session_whose_answer_cannot_be_read_is_over_and_counted() {
             says: Says::Message(vec![0x61, 0x00, 0x00, 0x09]),
         };
         host.hear_sync(2, Message::Reconciled(answer));
-        assert_eq!(host.limited("reconciled-malformed"), round);
+        assert_eq!(host.limited("reconciled_malformed"), round);
     }
 }
 

@@ -24,16 +24,25 @@ fn four_notes_a_minute_are_looked_at_and_a_fifth_is_dropped() {
     for _ in 0..4 {
         who(&mut host, Object::new());
     }
-    assert_eq!((host.limited("no-account"), host.limited("whos")), (4, 0));
+    assert_eq!(
+        (host.limited("invalid_who"), host.limited("who_rate")),
+        (4, 0)
+    );
     let good = || {
         let note = note(&key(2), &key(1).did(), "/record");
         Object::from([("note", note)])
     };
     who(&mut host, good());
-    assert_eq!((host.limited("no-account"), host.limited("whos")), (4, 1));
+    assert_eq!(
+        (host.limited("invalid_who"), host.limited("who_rate")),
+        (4, 1)
+    );
     host.now += 15_000;
     who(&mut host, good());
-    assert_eq!((host.limited("no-account"), host.limited("whos")), (4, 1));
+    assert_eq!(
+        (host.limited("invalid_who"), host.limited("who_rate")),
+        (4, 1)
+    );
 }
 
 /// Has the peer begin a session, or go on with it, and says whether that is answered.
@@ -77,7 +86,7 @@ fn sessions_over_the_rate_are_answered_late() {
     });
     assert!((0..5).all(|id| reconcile(&mut host, id)));
     assert!(!reconcile(&mut host, 5));
-    assert_eq!(host.limited("asked-too-often"), 1);
+    assert_eq!(host.limited("request_rate"), 1);
     assert!(is_answered_late(&mut host));
 }
 

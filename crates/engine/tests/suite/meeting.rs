@@ -135,7 +135,7 @@ fn a_reconcile_that_cannot_be_parsed_is_answered_empty_at_once() {
         };
         assert_eq!((answer.id, &answer.says), (id, &Says::Message(vec![])));
     }
-    assert_eq!(host.limited("reconcile-malformed"), 3);
+    assert_eq!(host.limited("reconcile_malformed"), 3);
 }
 
 #[test]
@@ -252,7 +252,7 @@ fn a_peer_that_takes_nothing_costs_its_buffer_and_is_told_by_a_hello() {
         unread < 8_000,
         "{unread} bytes wait for a peer that takes none"
     );
-    assert!(host.counts.contains(&Count::Limited("unsent")));
+    assert!(host.counts.contains(&Count::Limited("send_backlog")));
 
     host.take_sent(2);
     host.now += 2_000;

@@ -311,7 +311,7 @@ fn one_who_did_not_say_who_it_is_yet_is_held_for_ten_seconds() {
         }
         let sent = club.host.take_sent(7);
         assert!(matches!(sent[0], PeerMessage::Sync(Message::Hello(_))));
-        assert_eq!(club.host.limited("no-who"), usize::from(!says));
+        assert_eq!(club.host.limited("who_timeout"), usize::from(!says));
     }
 }
 

@@ -74,7 +74,7 @@ fn a_carry_space_holds_its_own_collections_alone_and_says_so() {
     host.hear_versions(1, &[note, passes.clone()]);
     host.settle();
     assert_eq!(host.acknowledged(1), [id_of(&passes)]);
-    assert_eq!(host.limited("not-held"), 1);
+    assert_eq!(host.limited("not_hosted"), 1);
 
     host.now += 300_000;
     host.event(Event::Tick);
@@ -148,14 +148,14 @@ fn a_full_carry_space_takes_access_changes_and_deletes_until_there_is_room() {
     host.hear_versions(1, std::slice::from_ref(&over));
     host.settle();
     assert_eq!(host.acknowledged(1), []);
-    assert_eq!(host.limited("carry-space-bytes"), 1);
+    assert_eq!(host.limited("carry_space_bytes"), 1);
 
     let delete = pen.write(&Draft::after(&taken[0], None));
     let assign = pen.assign(&key(2).did(), "guest", true, &[]);
     host.hear_versions(1, &[over.clone(), delete, assign]);
     host.settle();
     assert_eq!(host.acknowledged(1).len(), 2);
-    assert_eq!(host.limited("carry-space-bytes"), 2);
+    assert_eq!(host.limited("carry_space_bytes"), 2);
 }
 
 #[test]
@@ -282,7 +282,11 @@ fn a_frozen_space_is_served_and_takes_in_its_own_collections_and_deletes_alone()
         assert!(!frozen.rows.versions.contains_key(&id_of(&later)));
         assert!(frozen.rows.versions.contains_key(&id_of(&deleted)));
         assert_eq!(frozen.rows.versions[&id_of(&common[0])].body, None);
-        assert_eq!(frozen.limited("frozen"), 3, "fetched once per connection");
+        assert_eq!(
+            frozen.limited("quota_frozen"),
+            3,
+            "fetched once per connection"
+        );
 
         // Thawed, it gets what it lacks.
         frozen.restart(node, EngineConfig::default());
@@ -296,7 +300,7 @@ fn a_frozen_space_is_served_and_takes_in_its_own_collections_and_deletes_alone()
 #[test]
 fn a_frozen_space_fetches_no_files() {
     let file = stored(1_000, 1);
-    for (terms, limit) in [(FROZEN, "frozen"), (system(1 << 20, 0), "not-held")] {
+    for (terms, limit) in [(FROZEN, "quota_frozen"), (system(1 << 20, 0), "not_hosted")] {
         let (mut host, mut pen) = host_on(terms);
         host.take_sent(1);
         host.engine.fetch_wanted_files();

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
 /// Supplies the reason text for each close code that the host sends.
-const CLOSES: [Close; 14] = [
+pub(crate) const CLOSES: [Close; 14] = [
     Close::Normal,
     Close::ShuttingDown,
     Close::Framing,
@@ -40,11 +40,11 @@ where
     let closes = peer.shared.metrics.closes.clone();
     let awaits_answer = match end {
         Disconnect::Dropped(_) => {
-            closes.with_label_values(&["ended"]).inc();
+            closes.with_label_values(&["dropped"]).inc();
             return;
         }
         Disconnect::ByPeer(code) => {
-            closes.with_label_values(&["peer"]).inc();
+            closes.with_label_values(&["client"]).inc();
             peer.permit.mailbox.discard_outgoing();
             peer.socket.discard_output();
             peer.socket.queue_close(code.map(|code| (code, "")));

@@ -5,10 +5,11 @@
 
 use crate::connection::peer::{Disconnect, DropReason, Event, Peer};
 use crate::connection::proof::{Claim, fresh_nonce, lookup_id};
-use crate::metrics::GaugeGuard;
-use crate::routing::Route;
+use crate::metrics::HandshakeResult;
+use crate::routing::{Refusal, Route};
 use crate::websocket::frame::Incoming;
 use futures::FutureExt;
+use instrumentation::{GaugeGuard, record_result, span};
 use link::{ReadPolicy, ToWorker};
 use minca_sync::close::Close;
 use minca_sync::frame::Frame;
@@ -20,9 +21,18 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
+use tracing::Instrument;
 
 /// A handshake counts as held once it has waited this long for one reply from a worker.
 const HELD_AFTER: Duration = Duration::from_secs(1);
+
+/// The state of a handshake that its metrics need.
+struct Progress {
+    /// Moved forward by the time that the client took to send its hello.
+    started: Instant,
+    /// Whether the handshake is being held for a worker.
+    is_held: bool,
+}
 
 /// Runs the handshake and counts its result. On success the welcome is queued.
 pub(crate) async fn run<S>(peer: &mut Peer<S>, target: String) -> Result<Route, Disconnect>
@@ -31,27 +41,47 @@ where
 {
     let shared = Arc::clone(&peer.shared);
     let _gauge = shared.metrics.socket_in("handshake");
+    let span = span!(None, "handshake");
+    let mut progress = Progress {
+        started: Instant::now(),
+        is_held: false,
+    };
     let result = tokio::select! {
-        result = admit(peer, &target) => result,
+        result = admit(peer, &target, &mut progress).instrument(span.clone()) => result,
         () = shared.shutdown_grace_elapsed() => Err(Disconnect::close(Close::ShuttingDown)),
     };
-    let (label, result) = match result {
-        Ok(Ok(route)) => ("admitted", Ok(route)),
-        Ok(Err(code)) => (
-            "by_worker",
-            Err(Disconnect::Close {
-                code,
-                after_output: false,
-            }),
-        ),
-        Err(end) => (result_label(end), Err(end)),
+    let refused = |code| Disconnect::Close {
+        code,
+        after_output: false,
     };
-    shared.metrics.handshakes.with_label_values(&[label]).inc();
+    let overloaded = Close::TryAgainLater.code();
+    let (label, result) = match result {
+        Ok(Ok(route)) => {
+            let seconds = progress.started.elapsed().as_secs_f64();
+            shared.metrics.handshake_duration.observe(seconds);
+            (HandshakeResult::ADMITTED, Ok(route))
+        }
+        Ok(Err(Refusal::Limited)) => (HandshakeResult::LIMITED, Err(refused(overloaded))),
+        Ok(Err(Refusal::Code(code))) if code == overloaded => {
+            (HandshakeResult::OVERLOADED, Err(refused(code)))
+        }
+        Ok(Err(Refusal::Code(code))) => (classify(refused(code)), Err(refused(code))),
+        // Clients give up sooner than the host does, which must not hide an outage.
+        Err(end) if progress.is_held && classify(end) == HandshakeResult::DISCONNECTED => {
+            (HandshakeResult::UNAVAILABLE, Err(end))
+        }
+        Err(end) => (classify(end), Err(end)),
+    };
+    shared.metrics.record_handshake(label);
+    record_result(&span, label.0, label.is_host_fault());
     result
 }
 
-/// The inner error is the close code with which the worker refused the peer.
-async fn admit<S>(peer: &mut Peer<S>, target: &str) -> Result<Result<Route, u16>, Disconnect>
+async fn admit<S>(
+    peer: &mut Peer<S>,
+    target: &str,
+    progress: &mut Progress,
+) -> Result<Result<Route, Refusal>, Disconnect>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -68,7 +98,7 @@ where
     let mut read_key = None;
     if !shared.hide_read_key
         && let ReadPolicy::Private { read_key: key } =
-            hold(peer, deadline, router.lookup(space)).await?
+            hold(peer, progress, deadline, router.lookup(space)).await?
     {
         read_key = Some(key);
     }
@@ -76,17 +106,19 @@ where
     peer.socket.queue_text(challenge);
 
     // Steps 3 and 4.
+    let challenged = Instant::now();
     let hello = match first_message(peer, shared.timeouts.hello).await? {
         Incoming::Text(text) => read_hello(Frame::Text(&text)),
         _ => Err(Close::ExpectedHello),
     };
+    progress.started += challenged.elapsed();
 
     // Steps 5 and 6. The key may have changed since the challenge.
     let claim = Claim {
         hello: hello.map_err(Disconnect::close)?,
         space: requested,
         nonce,
-        policy: hold(peer, deadline, router.lookup(space)).await?,
+        policy: hold(peer, progress, deadline, router.lookup(space)).await?,
     };
     let host = Arc::clone(&shared);
     let verify = move || claim.check(&host.identity);
@@ -107,7 +139,7 @@ where
         read_key: proof.read_key,
         address,
     });
-    let admission = hold(peer, deadline, admission).await?;
+    let admission = hold(peer, progress, deadline, admission).await?;
     if admission.is_ok() {
         peer.permit.mark_admitted();
         peer.socket.decoder.admitted(shared.limits.message);
@@ -136,6 +168,7 @@ where
 /// Awaits a worker's reply, or fails with [`Close::TryAgainLater`] at `deadline`.
 async fn hold<S, T>(
     peer: &mut Peer<S>,
+    progress: &mut Progress,
     deadline: Instant,
     reply: impl Future<Output = T>,
 ) -> Result<T, Disconnect>
@@ -151,9 +184,11 @@ where
     if !peer.permit.try_hold() {
         return Err(Disconnect::close(Close::TryAgainLater));
     }
-    let _gauge = GaugeGuard::new(peer.shared.metrics.held_handshakes.clone());
+    let _gauge = GaugeGuard::new(peer.shared.metrics.waiting_handshakes.clone());
+    progress.is_held = true;
     // Reading detects a device that gave up. Admitting it later would replace its newer socket.
     let value = drive(peer, reply, true, deadline).await?;
+    progress.is_held = false;
     value.ok_or(Disconnect::close(Close::TryAgainLater))
 }
 
@@ -193,24 +228,23 @@ where
     Ok(None)
 }
 
-/// The `result` label of `minca_host_handshakes_total` for a failed handshake.
-fn result_label(end: Disconnect) -> &'static str {
+/// The metric labels of a failed handshake.
+fn classify(end: Disconnect) -> HandshakeResult {
     let code = match end {
-        Disconnect::ByPeer(_) | Disconnect::Dropped(DropReason::Left) => return "left",
-        Disconnect::Dropped(_) => return "failed",
+        Disconnect::ByPeer(_) | Disconnect::Dropped(DropReason::Left) => {
+            return HandshakeResult::DISCONNECTED;
+        }
+        Disconnect::Dropped(DropReason::Memory) => return HandshakeResult::OVERLOADED,
+        Disconnect::Dropped(_) => return HandshakeResult::TIMEOUT,
         Disconnect::Close { code, .. } => code,
     };
     let results = [
-        (Close::MissingSpace, "no_space"),
-        (Close::ExpectedHello, "malformed"),
-        (Close::NotAReader, "refused"),
-        (Close::NoHello, "no_hello"),
-        (Close::TooBig, "too_big"),
-        (Close::Framing, "framing"),
-        (Close::NotUtf8, "framing"),
-        (Close::ShuttingDown, "shutdown"),
-        (Close::TryAgainLater, "unavailable"),
+        (Close::NotAReader, HandshakeResult::UNAUTHORIZED),
+        (Close::NoHello, HandshakeResult::TIMEOUT),
+        (Close::ShuttingDown, HandshakeResult::SHUTDOWN),
+        (Close::TryAgainLater, HandshakeResult::UNAVAILABLE),
+        (Close::InternalError, HandshakeResult::INTERNAL_ERROR),
     ];
     let result = results.into_iter().find(|(close, _)| close.code() == code);
-    result.map_or("failed", |(_, result)| result)
+    result.map_or(HandshakeResult::BAD_REQUEST, |(_, result)| result)
 }

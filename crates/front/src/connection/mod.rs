@@ -1,6 +1,6 @@
 //! The task that serves one WebSocket.
 
-mod closing;
+pub(crate) mod closing;
 mod handshake;
 pub(crate) mod mailbox;
 mod peer;

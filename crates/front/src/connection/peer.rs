@@ -340,12 +340,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         match self.heartbeat.tick(now, ping) {
             HeartbeatAction::Wait => {}
             HeartbeatAction::Ping => self.socket.queue_ping(),
-            HeartbeatAction::Dead => return Err(self.timed_out("silent", DropReason::Silent)),
+            HeartbeatAction::Dead => {
+                return Err(self.timed_out("heartbeat_timeout", DropReason::Silent));
+            }
         }
         if let Some((_, message)) = &self.receive_timer
             && message.deadline(arrival) <= now
         {
-            return Err(self.timed_out("arrival", DropReason::SlowMessage));
+            return Err(self.timed_out("receive_timeout", DropReason::SlowMessage));
         }
         if !self.socket.has_output() && self.permit.mailbox.unsent_bytes() == 0 {
             self.send_timer = None;
@@ -355,7 +357,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             .send_timer
             .get_or_insert(SendTimer::started(now, stalled));
         if send_timer.deadline() <= now {
-            return Err(self.timed_out("stalled", DropReason::Stalled));
+            return Err(self.timed_out("send_timeout", DropReason::Stalled));
         }
         Ok(())
     }
@@ -434,7 +436,7 @@ mod tests {
     {
         let (link, worker) = link::pair();
         let identity = HostIdentity::of(SigningKey::from_scalar(&[1; 32]).unwrap());
-        let metrics = FrontMetrics::register(&prometheus::Registry::new()).unwrap();
+        let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
         let shared = Arc::new(Shared::new(
             config,
             identity,

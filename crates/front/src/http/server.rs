@@ -4,6 +4,7 @@ use crate::http::cors;
 use crate::http::upgrade::{is_websocket_request, validate};
 use crate::limits::address::AddressKey;
 use crate::limits::sockets::{Rejection, SocketPermit};
+use crate::metrics::HandshakeResult;
 use crate::shared::{Phase, Shared};
 use axum::Router;
 use axum::body::Body;
@@ -270,12 +271,12 @@ impl Connection {
             }
         }
         if !self.predates_shutdown || full.iter().any(|(_, is_full)| *is_full) {
-            return self.rejection(Rejection::Full);
+            return self.reject_upgrade(Rejection::Full);
         }
         let address = self.client_address(&request.headers);
         let permit = match shared.sockets.try_acquire(address, Instant::now()) {
             Ok(permit) => permit,
-            Err(rejection) => return self.rejection(rejection),
+            Err(rejection) => return self.reject_upgrade(rejection),
         };
         let target = request
             .uri
@@ -289,6 +290,15 @@ impl Connection {
         headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
         headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
         response
+    }
+
+    fn reject_upgrade(&self, rejection: Rejection) -> Response<Body> {
+        self.shared.metrics.record_handshake(match rejection {
+            Rejection::Full if !self.predates_shutdown => HandshakeResult::SHUTDOWN,
+            Rejection::Full => HandshakeResult::OVERLOADED,
+            Rejection::Address => HandshakeResult::LIMITED,
+        });
+        self.rejection(rejection)
     }
 
     fn rejection(&self, rejection: Rejection) -> Response<Body> {

@@ -269,7 +269,7 @@ mod tests {
             sockets: 10,
             ..Limits::default()
         };
-        let metrics = FrontMetrics::register(&prometheus::Registry::new()).unwrap();
+        let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
         Arc::new(MemoryBudget::new(&limits, metrics))
     }
 

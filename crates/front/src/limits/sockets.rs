@@ -113,9 +113,9 @@ impl SocketRegistry {
         } else if is_redial {
             None
         } else if per_address.unadmitted >= limits.unadmitted_per_address {
-            Some("unadmitted_per_address")
+            Some("pending_handshakes_per_address")
         } else if !per_address.new.try_take(limits.new_per_address, now) {
-            Some("new_per_address")
+            Some("connection_rate_per_address")
         } else {
             None
         };
@@ -138,7 +138,7 @@ impl SocketRegistry {
             && let Some((_, oldest)) = inner.unadmitted.pop_first()
         {
             oldest.close(CloseCommand::Immediate(Close::NoHello.code()));
-            self.metrics.record_limit("unadmitted");
+            self.metrics.record_limit("pending_handshakes");
         }
         Ok(SocketPermit {
             sockets: Arc::clone(self),
@@ -211,7 +211,7 @@ impl SocketPermit {
         if !self.is_held {
             let mut inner = self.sockets.inner.lock();
             if inner.held + inner.connections.len() > self.sockets.limits.sockets {
-                self.sockets.metrics.record_limit("held_handshakes");
+                self.sockets.metrics.record_limit("waiting_handshakes");
                 return false;
             }
             inner.held += 1;
@@ -271,7 +271,7 @@ mod tests {
     }
 
     fn sockets_with(limits: Limits, suspended: SuspendedAddresses) -> Arc<SocketRegistry> {
-        let metrics = FrontMetrics::register(&prometheus::Registry::new()).unwrap();
+        let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
         Arc::new(SocketRegistry::new(limits, suspended, metrics))
     }
 

@@ -5,5 +5,5 @@ mod router;
 mod session;
 
 pub use directory::{ConnectError, Directory, SingleWorker, WorkerRef};
-pub(crate) use router::Router;
+pub(crate) use router::{Refusal, Router};
 pub(crate) use session::Route;

@@ -3,8 +3,9 @@
 use super::session::{Route, Session};
 use super::{Directory, WorkerRef};
 use crate::connection::mailbox::Mailbox;
-use crate::metrics::{FrontMetrics, GaugeGuard};
+use crate::metrics::FrontMetrics;
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+use instrumentation::{GaugeGuard, child_span};
 use link::{ConnectionId, FrontEnd, ReadPolicy, ToFront, ToWorker};
 use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
@@ -21,6 +22,14 @@ const MIN_BACKOFF: Duration = Duration::from_millis(25);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A worker's refusal to admit a peer.
+pub(crate) enum Refusal {
+    /// The close code.
+    Code(u16),
+    /// The peer is over a per-space or per-address limit.
+    Limited,
+}
 
 pub(crate) struct Router {
     directory: Arc<dyn Directory>,
@@ -81,31 +90,41 @@ impl Router {
     /// The space's read policy, never [`ReadPolicy::Unavailable`]. Retries until dropped.
     pub(crate) async fn lookup(self: &Arc<Self>, space: ContentId) -> ReadPolicy {
         let message = |ConnectionId(request)| ToWorker::Lookup { request, space };
-        self.request(space, None, message, |reply, _| match reply {
+        self.request("lookup", space, None, message, |reply, _| match reply {
             ToFront::ReadPolicy { policy, .. } if policy != ReadPolicy::Unavailable => Some(policy),
             _ => None,
         })
         .await
     }
 
-    /// Sends an `Admit` and returns the route, or the close code of a refusal. Retries until dropped.
+    /// Sends an `Admit` and returns the route, or the refusal. Retries until dropped.
     pub(crate) async fn admit(
         self: &Arc<Self>,
         space: ContentId,
         mailbox: Arc<Mailbox>,
         message: impl Fn(ConnectionId) -> ToWorker,
-    ) -> Result<Route, u16> {
-        self.request(space, Some(mailbox), message, |reply, route| match reply {
-            ToFront::Admitted { .. } => Some(Ok(route)),
-            ToFront::Refused { code, .. } | ToFront::Close { code, .. } => Some(Err(code)),
-            _ => None,
-        })
+    ) -> Result<Route, Refusal> {
+        self.request(
+            "admit",
+            space,
+            Some(mailbox),
+            message,
+            |reply, route| match reply {
+                ToFront::Admitted { .. } => Some(Ok(route)),
+                ToFront::Refused { code, .. } | ToFront::Close { code, .. } => {
+                    Some(Err(Refusal::Code(code)))
+                }
+                ToFront::Limited { .. } => Some(Err(Refusal::Limited)),
+                _ => None,
+            },
+        )
         .await
     }
 
     /// Sends `message` to the space's current owner until `accept` returns a value.
     async fn request<T>(
         self: &Arc<Self>,
+        operation: &'static str,
         space: ContentId,
         mailbox: Option<Arc<Mailbox>>,
         message: impl Fn(ConnectionId) -> ToWorker,
@@ -121,8 +140,12 @@ impl Router {
                 if self.has_moved(&space, &worker) {
                     return None;
                 }
-                let reply = route.request(message(route.id()), reply).await?;
-                accept(reply, route)
+                let span = child_span!("link", operation);
+                let timer = self.metrics.link_requests.start(operation, span);
+                let reply = route.request(message(route.id()), reply).await;
+                let value = reply.and_then(|reply| accept(reply, route));
+                timer.finish(value.is_some());
+                value
             };
             if let Some(value) = attempt.await {
                 return value;

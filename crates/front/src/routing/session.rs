@@ -80,6 +80,7 @@ impl Session {
             ToFront::ReadPolicy { request, .. } => ConnectionId(*request),
             ToFront::Admitted { connection }
             | ToFront::Refused { connection, .. }
+            | ToFront::Limited { connection }
             | ToFront::NotOwner { connection }
             | ToFront::Send { connection, .. }
             | ToFront::SendPriority { connection, .. }
@@ -141,6 +142,7 @@ fn deliver(mailbox: &Mailbox, message: ToFront) {
         ToFront::ReadPolicy { .. }
         | ToFront::Admitted { .. }
         | ToFront::Refused { .. }
+        | ToFront::Limited { .. }
         | ToFront::NotOwner { .. } => {}
     }
 }

@@ -41,7 +41,10 @@ async fn binary_messages_are_relayed_and_credited() {
             assert_eq!(credit as usize, std::mem::take(&mut kept_back));
         }
     }
-    assert_eq!(host.metrics.sync_bytes.with_label_values(&["in"]).get(), 11);
+    assert_eq!(
+        host.metrics.socket_bytes.with_label_values(&["in"]).get(),
+        11
+    );
 }
 
 #[tokio::test]
@@ -171,7 +174,7 @@ async fn broken_framing_closes_1002_before_admission_too() {
     client.challenge().await;
     client.send_raw(&[FIN | TEXT, 1, b'x']).await;
     assert_eq!(client.closed().await, Some(1002));
-    assert_eq!(host.handshakes("framing"), 1);
+    assert_eq!(host.handshakes("bad_request"), 1);
 }
 
 #[tokio::test]

@@ -53,7 +53,7 @@ async fn without_exactly_one_space_there_is_no_challenge() {
             [&4000u16.to_be_bytes()[..], b"missing ?space="].concat()
         );
     }
-    assert_eq!(host.handshakes("no_space"), 4);
+    assert_eq!(host.handshakes("bad_request"), 4);
 }
 
 /// All bytes received after the challenge.
@@ -134,7 +134,7 @@ async fn all_refusals_are_identical() {
     for (why, bytes) in cases {
         assert_eq!(bytes, expected, "{why}");
     }
-    assert_eq!(host.handshakes("refused"), refused);
+    assert_eq!(host.handshakes("unauthorized"), refused);
 }
 
 #[tokio::test]
@@ -163,7 +163,7 @@ async fn an_invalid_hello_closes_4002() {
         client.send(FIN | opcode, message).await;
         assert_eq!(client.closed().await, Some(4002));
     }
-    assert_eq!(host.handshakes("malformed"), 4);
+    assert_eq!(host.handshakes("bad_request"), 4);
 }
 
 #[tokio::test]
@@ -175,14 +175,19 @@ async fn a_hello_timeout_closes_4008_despite_other_traffic() {
     // A partial message does not extend the timeout.
     client.send(TEXT, b"{").await;
     assert_eq!(client.closed().await, Some(4008));
-    assert_eq!(host.handshakes("no_hello"), 1);
+    assert_eq!(host.handshakes("timeout"), 1);
 }
 
 #[tokio::test]
 async fn a_worker_refusal_keeps_its_code() {
-    for code in [1013, 1011, 4003] {
+    for (admits, code, result) in [
+        (AdmitReply::Limit, 1013, "limited"),
+        (AdmitReply::Refuse(1013), 1013, "overloaded"),
+        (AdmitReply::Refuse(1011), 1011, "internal_error"),
+        (AdmitReply::Refuse(4003), 4003, "unauthorized"),
+    ] {
         let behavior = Behavior {
-            admits: AdmitReply::Refuse(code),
+            admits,
             ..Behavior::default()
         };
         let mut host = Host::with(|_| {}, behavior).await;
@@ -191,7 +196,7 @@ async fn a_worker_refusal_keeps_its_code() {
             .send_hello(&public_space().to_string(), 2, None)
             .await;
         assert_eq!(client.closed().await, Some(code));
-        assert_eq!(host.handshakes("by_worker"), 1);
+        assert_eq!(host.handshakes(result), 1);
         // Even a refused `Admit` is followed by `Closed`.
         let connection = host.worker.next_admit().await;
         assert_eq!(host.worker.next_closed().await, connection);

@@ -195,6 +195,7 @@ async fn the_socket_limit_gets_503_with_retry_after() {
     assert!(headers.contains("connection: close"));
     assert!(headers.contains("content-length: 0"));
     assert_eq!(host.limited("sockets"), 1);
+    assert_eq!(host.handshakes("overloaded"), 1);
 }
 
 #[tokio::test]
@@ -248,7 +249,8 @@ async fn upgrades_are_rate_limited_per_address() {
     }
     let response = plain(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
     assert!(response.starts_with("HTTP/1.1 429 "), "{response}");
-    assert_eq!(host.limited("new_per_address"), 1);
+    assert_eq!(host.limited("connection_rate_per_address"), 1);
+    assert_eq!(host.handshakes("limited"), 1);
 }
 
 #[tokio::test]

@@ -22,8 +22,8 @@ async fn a_silent_peer_is_pinged_and_then_dropped() {
     }
     assert_eq!(pings, 2);
     assert_eq!(host.worker.next_closed().await, connection);
-    eventually_eq!(host.metrics.closes.with_label_values(&["ended"]).get(), 1);
-    assert_eq!(host.limited("silent"), 1);
+    eventually_eq!(host.metrics.closes.with_label_values(&["dropped"]).get(), 1);
+    assert_eq!(host.limited("heartbeat_timeout"), 1);
 }
 
 #[tokio::test]
@@ -51,7 +51,7 @@ async fn a_receive_timeout_drops_the_socket() {
     });
     assert_eq!(host.worker.next_closed().await, connection);
     timeout(TIMEOUT, trickle).await.unwrap().unwrap();
-    assert_eq!(host.limited("arrival"), 1);
+    assert_eq!(host.limited("receive_timeout"), 1);
     // Each message has its own deadline.
     let (mut client, _) = host.admitted(3).await;
     for _ in 0..5 {
@@ -71,7 +71,7 @@ async fn a_stalled_reader_is_dropped_and_its_memory_freed() {
     // Writes stall once the kernel's buffers fill.
     assert_eq!(host.worker.next_closed().await, connection);
     eventually_eq!(host.metrics.message_memory.get(), 0);
-    assert_eq!(host.limited("stalled"), 1);
+    assert_eq!(host.limited("send_timeout"), 1);
     drop(client);
 }
 
@@ -224,7 +224,7 @@ async fn the_pending_limit_evicts_the_oldest_handshake() {
     assert_eq!(oldest.closed().await, Some(4008));
     second.log_in(&public_space(), 3, None).await;
     third.log_in(&public_space(), 4, None).await;
-    assert_eq!(host.limited("unadmitted"), 1);
+    assert_eq!(host.limited("pending_handshakes"), 1);
 }
 
 #[tokio::test]

@@ -191,10 +191,10 @@ async fn held_handshakes_do_not_count_as_pending_and_notice_a_disconnect() {
     eager.send(FIN | BINARY, b"first").await;
     eager.send(FIN | BINARY, b"second").await;
     let (mut patient, impatient) = (cluster.dial(space).await, cluster.dial(space).await);
-    eventually_eq!(cluster.metrics.held_handshakes.get(), 3);
+    eventually_eq!(cluster.metrics.waiting_handshakes.get(), 3);
     cluster.join(private_space()).await;
     drop(impatient);
-    eventually_eq!(cluster.metrics.held_handshakes.get(), 2);
+    eventually_eq!(cluster.metrics.waiting_handshakes.get(), 2);
 
     let mut c = cluster.worker("c", Behavior::default());
     cluster.assign(space, Some("c"));
@@ -209,7 +209,7 @@ async fn held_handshakes_leave_sockets_for_healthy_shards() {
     let space = public_space();
     cluster.assign(space, None);
     let mut held = cluster.dial(space).await;
-    eventually_eq!(cluster.metrics.held_handshakes.get(), 1);
+    eventually_eq!(cluster.metrics.waiting_handshakes.get(), 1);
     assert_eq!(cluster.dial(space).await.closed().await, Some(1013));
     cluster.assign(space, Some("a"));
     held.log_in(&space, 2, None).await;
@@ -217,7 +217,7 @@ async fn held_handshakes_leave_sockets_for_healthy_shards() {
     // Admission frees the place.
     cluster.assign(space, None);
     let _next = cluster.dial(space).await;
-    eventually_eq!(cluster.metrics.held_handshakes.get(), 1);
+    eventually_eq!(cluster.metrics.waiting_handshakes.get(), 1);
 }
 
 #[tokio::test]

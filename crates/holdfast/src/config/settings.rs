@@ -173,6 +173,10 @@ pub struct Config {
     #[command(flatten)]
     pub log: LogConfig,
 
+    /// The table `[tracing]`.
+    #[command(flatten)]
+    pub tracing: super::TracingConfig,
+
     /// The table `[limits]`.
     #[command(flatten)]
     pub limits: LimitsConfig,

@@ -3,9 +3,11 @@
 mod directory;
 mod error;
 mod front_role;
+mod metrics;
 mod operator;
 mod rollback;
 mod services;
+mod totals;
 mod transport;
 mod worker_role;
 
@@ -13,7 +15,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use api::admin::AdminToken;
-use front::FrontMetrics;
 use minca_record::did::Did;
 use store::{Control, Holder};
 use tokio::net::TcpListener;
@@ -23,9 +24,10 @@ use crate::admin_access::{self, AdminFiles};
 use crate::config::Config;
 use crate::host_key::Made;
 use front_role::FrontRole;
+use metrics::Metrics;
 use operator::{MetricsPort, OperatorPorts};
 use rollback::ProcessState;
-use services::{Metrics, Services};
+use services::Services;
 use transport::{Connector, LinkPort};
 use worker_role::WorkerRole;
 
@@ -67,16 +69,15 @@ impl Host {
     ) -> Result<Host, HostError> {
         let operator = OperatorPorts::bind(config, port).await?;
         let registry = operator.registry();
-        process.register(registry)?;
-        let metrics = Metrics::register(config.role, registry)?;
-        let database = services::open_database(config, &operator).await?;
+        let metrics = Metrics::register(registry, &process, config.role, config.uses_postgres())?;
+        let database = services::open_database(config, &operator, &metrics).await?;
         // Before the host key is created, so that a port conflict leaves no host behind.
-        let (public, listening) = match config.role.has_front() {
-            true => {
+        let (public, listening) = match metrics.front.clone() {
+            Some(metrics) => {
                 let (listener, address) = listen(config.listen).await?;
-                (Some((listener, FrontMetrics::register(registry)?)), address)
+                (Some((listener, metrics)), address)
             }
-            false => (None, config.listen),
+            None => (None, config.listen),
         };
         let link_port = LinkPort::bind(config, process.link()).await?;
 

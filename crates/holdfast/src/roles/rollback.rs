@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use backon::{ExponentialBuilder, Retryable};
 use bucket::{Bucket, FlushError};
-use prometheus::{IntCounter, Registry};
+use instrumentation::Registry;
+use prometheus::IntCounter;
 use store::{Holder, Shard};
 
 use super::{Host, HostError, LinkKind, MetricsPort, random};
@@ -50,7 +51,7 @@ impl ProcessState {
             link,
             rollbacks: IntCounter::new(
                 "minca_host_database_rollbacks_total",
-                "Times the database was found to have lost commits",
+                "Times the database was found to have lost commits.",
             )?,
             is_restart: false,
             was_paused: false,
@@ -67,7 +68,7 @@ impl ProcessState {
     }
 
     pub(super) fn register(&self, registry: &Registry) -> prometheus::Result<()> {
-        registry.register(Box::new(self.rollbacks.clone()))
+        registry.add(self.rollbacks.clone()).map(drop)
     }
 
     /// A running host may find its database rolled back to before its first use.

@@ -8,41 +8,20 @@ use api::hosting::SubscriptionService;
 use axum::Router;
 use bucket::Bucket;
 use hosting::policy::Policy;
-use jobs::{JobMetrics, Runner};
+use jobs::Runner;
 use minca_record::signing::SigningKey;
-use prometheus::Registry;
 use store::Control;
-use worker::WorkerMetrics;
 
 use super::HostError;
+use super::metrics::Metrics;
 use super::operator::OperatorPorts;
 use super::rollback::ProcessState;
 use crate::clock::seconds_since_1970;
-use crate::config::{Config, Role};
+use crate::config::Config;
 use crate::database::{Database, wait_for};
 use crate::host_key::{self, Made};
 use crate::open_bucket::open_bucket;
 use crate::ownership;
-
-/// The metrics of background work. A front-end exports no worker metrics.
-pub(super) struct Metrics {
-    pub(super) worker: Option<WorkerMetrics>,
-    jobs: JobMetrics,
-}
-
-impl Metrics {
-    pub(super) fn register(role: Role, registry: &Registry) -> prometheus::Result<Metrics> {
-        let worker = role
-            .has_worker()
-            .then(|| WorkerMetrics::register(registry))
-            .transpose()?;
-        let jobs = match &worker {
-            Some(worker) => worker.jobs.clone(),
-            None => JobMetrics::register(registry)?,
-        };
-        Ok(Metrics { worker, jobs })
-    }
-}
 
 pub(super) struct Services {
     pub(super) database: Database,
@@ -61,12 +40,20 @@ pub(super) struct Services {
 pub(super) async fn open_database(
     config: &Config,
     operator: &OperatorPorts,
+    metrics: &Metrics,
 ) -> Result<Database, HostError> {
     let report = |cause: &str| {
         tracing::warn!(cause, "waiting for the database");
         operator.set_unready(&format!("waiting for the database: {cause}"));
     };
-    Ok(wait_for(|| Box::pin(Database::open(config)), Duration::MAX, report).await?)
+    let open = || {
+        Box::pin(Database::open_with_pool_metrics(
+            config,
+            metrics.pool.clone(),
+        ))
+    };
+    let database = wait_for(open, Duration::MAX, report).await?;
+    Ok(database.with_metrics(&metrics.store))
 }
 
 impl Services {
@@ -78,10 +65,11 @@ impl Services {
         metrics: &Metrics,
     ) -> Result<Services, HostError> {
         let bucket = open_bucket(config).await?;
+        let bucket = bucket.with_metrics(metrics.bucket.clone());
         bucket.probe().await?;
         let (key, made) = ownership::claim(config, &database, &bucket, process.purpose()).await?;
         let mut bucket = process.recover(config, &database, bucket).await?;
-        if let Some(worker) = &metrics.worker {
+        if let Some((worker, _)) = &metrics.worker {
             bucket = bucket.with_deletion_log(worker.deletions.clone());
         }
         let (store, hosting) = (database.store(), database.hosting());

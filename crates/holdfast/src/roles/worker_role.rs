@@ -4,12 +4,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use api::hosting::{LeaderJobs, SubscriptionService};
+use instrumentation::gauge_value;
 use link::{Credentials, Multiplexer};
 use store::Holder;
+use tokio_util::task::AbortOnDropHandle;
 use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
 
 use super::HostError;
 use super::services::Services;
+use super::totals::{TotalsJob, TotalsMetrics};
 use super::transport::{LinkKind, LinkPort, LinkServer, LocalLink};
 use crate::admin_access::local_address;
 use crate::config::Config;
@@ -21,6 +24,7 @@ pub(super) struct WorkerRole {
     subscriptions: Option<Arc<SubscriptionService>>,
     multiplexer: Multiplexer,
     link: Option<LinkServer>,
+    _totals: AbortOnDropHandle<()>,
 }
 
 /// In Kubernetes, the pod's name.
@@ -35,9 +39,13 @@ impl WorkerRole {
         services: &Services,
         port: Option<LinkPort>,
         credentials: &Credentials,
-        metrics: WorkerMetrics,
+        (metrics, totals): (WorkerMetrics, TotalsMetrics),
     ) -> Result<WorkerRole, HostError> {
-        let (multiplexer, end) = Multiplexer::with_limits(config.link_limits());
+        let limits = config.link_limits();
+        metrics
+            .connections_limit
+            .set(gauge_value(limits.connections));
+        let (multiplexer, end) = Multiplexer::with_limits(limits);
         let link = port.map(|port| port.serve(id, credentials, multiplexer.clone()));
         if let Some(link) = &link {
             link.check_address(id, credentials).await?;
@@ -57,6 +65,12 @@ impl WorkerRole {
         let (did, bucket) = (services.key.did(), services.bucket.clone());
         let job_metrics = metrics.jobs.clone();
         let worker = Arc::new(Worker::start(config, did, id, stores, bucket, end, metrics).await?);
+        let totals = TotalsJob {
+            store: Arc::clone(services.database.hosting()),
+            policy: services.policy.clone(),
+            metrics: totals,
+        };
+        let totals = tokio::spawn(totals.run(worker.leadership(), job_metrics.clone()));
         let leader_jobs = services
             .subscriptions
             .clone()
@@ -67,6 +81,7 @@ impl WorkerRole {
             subscriptions: services.subscriptions.clone(),
             multiplexer,
             link,
+            _totals: AbortOnDropHandle::new(totals),
         })
     }
 

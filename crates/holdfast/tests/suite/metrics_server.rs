@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast::metrics_server::{MetricsServer, NotReady};
-use prometheus::{IntCounter, Registry};
+use instrumentation::Registry;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
@@ -24,8 +24,9 @@ async fn get(address: SocketAddr, path: &str) -> (u16, String, String) {
 #[tokio::test]
 async fn it_tells_metrics_and_health_until_it_is_stopped() {
     let registry = Registry::new();
-    let counter = IntCounter::new("minca_host_versions_total", "Versions").unwrap();
-    registry.register(Box::new(counter.clone())).unwrap();
+    let counter = registry
+        .counter("minca_host_versions_total", "Versions")
+        .unwrap();
     counter.inc_by(3);
 
     let is_ready = Arc::new(AtomicBool::new(false));

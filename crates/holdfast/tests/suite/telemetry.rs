@@ -30,7 +30,8 @@ fn config(format: LogFormat, filter: &str) -> LogConfig {
 fn logged(format: LogFormat, filter: &str) -> String {
     let lines = Lines::default();
     let writer = lines.clone();
-    let subscriber = subscriber(&config(format, filter), false, move || writer.clone()).unwrap();
+    let subscriber =
+        subscriber(&config(format, filter), false, move || writer.clone(), None).unwrap();
     tracing::subscriber::with_default(subscriber, || {
         tracing::info!(count = 3, "taken in");
         tracing::debug!("in detail");
@@ -82,13 +83,15 @@ fn a_filter_that_is_none_is_an_error() {
         &config(LogFormat::Text, "info,worker=loud"),
         false,
         std::io::stderr,
+        None,
     );
     assert!(matches!(result, Err(TelemetryError::Filter(_))));
 }
 
 #[test]
 fn logging_is_set_up_once() {
-    init(&config(LogFormat::Text, "error")).unwrap();
-    let again = init(&config(LogFormat::Json, "error"));
-    assert!(matches!(again, Err(TelemetryError::SetUpAlready(_))));
+    let traces = holdfast::config::Loaded::default().config.tracing;
+    let _telemetry = init(&config(LogFormat::Text, "error"), &traces).unwrap();
+    let again = init(&config(LogFormat::Json, "error"), &traces);
+    assert!(matches!(again, Err(TelemetryError::AlreadyInitialized(_))));
 }

@@ -23,7 +23,7 @@ impl Fixture {
     where
         R: Future<Output = Result<Next, Error>> + Send + 'static,
     {
-        let metrics = JobMetrics::register(&prometheus::Registry::new()).unwrap();
+        let metrics = JobMetrics::register(&instrumentation::Registry::new()).unwrap();
         let fixture = Fixture {
             runner: Runner::new(metrics.clone()),
             queue: Queue::default(),

@@ -352,20 +352,15 @@ async fn front_ends_share_the_connection_and_outbound_limits() {
     let mut worker = Worker::start(2 * MIB).await;
     let (first, mut second) = (worker.connect(Local).await, worker.connect(Local).await);
     let connection = ConnectionId(1);
-    let refused = || {
-        [ToFront::Refused {
-            connection,
-            code: 1013,
-        }]
-    };
     let heavy = worker.admit(&first, A).await;
     worker.admit(&first, B).await;
     let light = worker.admit(&second, A).await;
     send(&second, [admit(1, connection)]);
-    expect(&mut second, refused()).await;
+    expect(&mut second, [ToFront::Limited { connection }]).await;
     worker.admit_from(2, &second, B).await;
     send(&second, [closed(connection), admit(3, connection)]);
-    expect(&mut second, refused()).await;
+    let code = 1013;
+    expect(&mut second, [ToFront::Refused { connection, code }]).await;
 
     send(
         &worker.end,

@@ -149,13 +149,13 @@ pub fn limit_passed(payload: &Value) -> Option<&'static str> {
             .map_or(0, Object::len)
     };
     let (limit, is_over) = match object.get("type").and_then(Value::as_str)? {
-        "hello" => ("hello-collections", sums() > MAX_HELLO_COLLECTIONS),
-        "want" => ("want-ids", entries("ids") > MAX_IDS),
+        "hello" => ("hello_collections", sums() > MAX_HELLO_COLLECTIONS),
+        "want" => ("want_ids", entries("ids") > MAX_IDS),
         "versions" => {
             let is_over = !object.contains("id") && entries("versions") > MAX_IDS;
             ("versions", is_over)
         }
-        "stored" => ("stored-ids", entries("ids") > MAX_STORED_IDS),
+        "stored" => ("stored_ids", entries("ids") > MAX_STORED_IDS),
         _ => return None,
     };
     is_over.then_some(limit)

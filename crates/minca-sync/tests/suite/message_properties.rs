@@ -292,9 +292,9 @@ fn a_message_over_a_limit_is_told_from_one_at_it() {
         Value::from(Object::from([("type", kind.into()), list]))
     };
     for (kind, list, most, limit) in [
-        ("want", "ids", 200, "want-ids"),
+        ("want", "ids", 200, "want_ids"),
         ("versions", "versions", 200, "versions"),
-        ("stored", "ids", 2_000, "stored-ids"),
+        ("stored", "ids", 2_000, "stored_ids"),
     ] {
         assert_eq!(limit_passed(&payload(kind, list, most)), None);
         assert_eq!(limit_passed(&payload(kind, list, most + 1)), Some(limit));
@@ -307,7 +307,7 @@ fn a_message_over_a_limit_is_told_from_one_at_it() {
         ]))
     };
     assert_eq!(limit_passed(&hello(1_000)), None);
-    assert_eq!(limit_passed(&hello(1_001)), Some("hello-collections"));
+    assert_eq!(limit_passed(&hello(1_001)), Some("hello_collections"));
 }
 
 #[test]

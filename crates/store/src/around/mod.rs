@@ -1,98 +1,72 @@
-//! Something done around each step of a store: counting it, telling of failures, having it fail.
+//! Store middleware, for metrics, outage tracking and fault injection.
 
-mod cluster;
-mod store;
+mod forward;
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use crate::{Store, StoreError};
 
-use crate::{ClockState, ClockStore, Store, StoreError};
-
-/// What is asked of a store, the least first: where one is done, those before it can be too.
+/// A class of [`Step`], ordered so that a success implies that the earlier classes work too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StepKind {
-    /// Reading.
+    /// A read.
     Read,
-    /// Taking, prolonging or giving back a lease.
+    /// Acquiring, renewing or releasing a lease.
     Lease,
-    /// Noting what is in the bucket.
+    /// Recording the bucket's contents.
     Segment,
-    /// Holding a space, or holding it no more.
+    /// Changing a space's row.
     Space,
     /// Writing versions.
     Commit,
 }
 
-/// A step: one call of [`Store`].
+/// A call of a [`Store`] or [`ClusterStore`](crate::ClusterStore) method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Of what kind it is.
+    /// The class of the method.
     pub kind: StepKind,
-    /// The method of [`Store`].
+    /// The method's name.
     pub name: &'static str,
+    /// The `operation` label in metrics.
+    pub group: &'static str,
 }
 
-impl Step {
-    pub(super) fn read(name: &'static str) -> Step {
-        let kind = StepKind::Read;
-        Step { kind, name }
-    }
-
-    pub(super) fn lease(name: &'static str) -> Step {
-        let kind = StepKind::Lease;
-        Step { kind, name }
-    }
-
-    pub(super) fn segment(name: &'static str) -> Step {
-        let kind = StepKind::Segment;
-        Step { kind, name }
-    }
-
-    pub(super) fn space(name: &'static str) -> Step {
-        let kind = StepKind::Space;
-        Step { kind, name }
-    }
-
-    pub(super) fn commit(name: &'static str) -> Step {
-        let kind = StepKind::Commit;
-        Step { kind, name }
-    }
+/// A call of a method of any other store trait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Call {
+    /// The method's name.
+    pub name: &'static str,
+    /// The `operation` label in metrics.
+    pub group: &'static str,
 }
 
-/// What is done around each step.
+/// Middleware. A store method starts when its `answer` is first polled.
 pub trait Around: Send + Sync + 'static {
-    /// Takes a step, which begins once `answer` is awaited, and says how it went.
+    /// Wraps a [`Step`].
     fn around<T: Send>(
         &self,
         step: Step,
         answer: impl Future<Output = Answer<T>> + Send,
     ) -> impl Future<Output = Answer<T>> + Send;
+
+    /// Wraps a [`Call`]. Passes it through by default.
+    fn around_call<T: Send>(
+        &self,
+        _call: Call,
+        answer: impl Future<Output = Answer<T>> + Send,
+    ) -> impl Future<Output = Answer<T>> + Send {
+        answer
+    }
 }
 
-/// How a step went.
+/// The result of a store method.
 pub type Answer<T> = Result<T, StoreError>;
 
-/// A store with something done around each of its steps.
-pub struct StoreAround<A> {
-    /// The store.
-    pub store: Arc<dyn Store>,
-    /// What is done around its steps.
+/// A store with middleware. It implements the same store traits as `S`.
+pub struct StoreAround<A, S: ?Sized = dyn Store> {
+    /// The wrapped store.
+    pub store: Arc<S>,
+    /// The middleware.
     pub around: A,
-}
-
-/// Passed through: the job that advances the clock reports its failures.
-#[async_trait]
-impl<A: Around> ClockStore for StoreAround<A> {
-    async fn read_clock(&self) -> Answer<(ClockState, u64)> {
-        self.store.read_clock().await
-    }
-
-    async fn swap_clock(&self, next: &ClockState) -> Answer<bool> {
-        self.store.swap_clock(next).await
-    }
-
-    async fn clamp_timestamps(&self, now: i64) -> Answer<()> {
-        self.store.clamp_timestamps(now).await
-    }
 }

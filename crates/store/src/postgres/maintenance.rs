@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use hosting::policy::Policy;
 
 use super::PostgresStore;
 use super::error::failed;
@@ -11,6 +12,7 @@ use super::lease::begin_fenced_for_reasons;
 use super::transaction::Transaction;
 use crate::codec::{count, to_integer};
 use crate::maintenance::{CLEAR_BACKLOG, RECORD_BACKLOG};
+use crate::totals::{self, TOTALS, Totals};
 use crate::{HostingStore, LeaderLease, MaintenanceStore, StoreError};
 
 impl PostgresStore {
@@ -46,6 +48,21 @@ impl MaintenanceStore for PostgresStore {
             let mut since = query.fetch_all(&mut *transaction).await.map_err(failed)?;
             transaction.commit().await?;
             since.pop().map(count).transpose()
+        })
+        .await
+    }
+
+    async fn totals(&self, policy: &Policy, now: u64) -> Result<Totals, StoreError> {
+        let [charges_since, active_from, grace_from] = totals::parameters(policy, now);
+        let query = sqlx::query_as(TOTALS)
+            .bind(charges_since)
+            .bind(active_from)
+            .bind(grace_from);
+        self.within(async {
+            let mut connection = self.pool.get().await?;
+            let row = query.fetch_one(&mut *connection).await.map_err(failed)?;
+            connection.done();
+            Totals::from_row(row)
         })
         .await
     }

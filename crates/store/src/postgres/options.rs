@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::OpenError;
 use super::connect::{Connector, Session, Source};
+use crate::PoolMetrics;
 
 /// Connections that client traffic cannot use: one each for heartbeats, other coordination, and
 /// notifications.
@@ -32,6 +33,7 @@ pub struct PostgresOptions {
     pub(super) connector: Connector,
     pub(super) connections: u32,
     pub(super) lease: Duration,
+    pub(super) metrics: Option<PoolMetrics>,
 }
 
 impl PostgresOptions {
@@ -59,7 +61,14 @@ impl PostgresOptions {
             connector: Connector::new(source)?,
             connections: connections.max(RESERVED_CONNECTIONS + 1),
             lease,
+            metrics: None,
         })
+    }
+
+    /// Records the pool's usage in `metrics`.
+    #[must_use]
+    pub fn with_metrics(self, metrics: Option<PoolMetrics>) -> Self {
+        Self { metrics, ..self }
     }
 
     /// How long a step of the store may take.

@@ -7,6 +7,7 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use backon::{ExponentialBuilder, Retryable};
+use instrumentation::GaugeGuard;
 use parking_lot::Mutex;
 use sqlx::{Connection, PgConnection};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -18,7 +19,7 @@ use super::open::check_settings;
 use super::recovery::check_counters;
 use super::{OpenError, PostgresOptions, RESERVED_CONNECTIONS};
 use crate::failure::unavailable;
-use crate::{RollbackDetector, StoreError};
+use crate::{PoolMetrics, RollbackDetector, StoreError};
 
 /// How long a caller waits for a connection to come free.
 const WAIT_FOR_CONNECTION: Duration = Duration::from_secs(5);
@@ -47,11 +48,14 @@ pub(super) struct Pool {
     /// Reserved separately, because clients can trigger snapshots.
     heartbeat: Partition,
     detector: RollbackDetector,
+    metrics: Option<PoolMetrics>,
 }
 
 /// The connections of one class of traffic. A permit alone would reserve nothing once the server
 /// refuses new connections.
 struct Partition {
+    /// The `pool` label in metrics.
+    name: &'static str,
     size: u32,
     permits: Semaphore,
     /// The most recently used connection is last.
@@ -59,8 +63,12 @@ struct Partition {
 }
 
 impl Partition {
-    fn new(size: u32) -> Partition {
+    fn new(name: &'static str, size: u32, metrics: Option<&PoolMetrics>) -> Partition {
+        if let Some(metrics) = metrics {
+            metrics.limit.with_label_values(&[name]).set(size.into());
+        }
         Partition {
+            name,
             size,
             permits: Semaphore::new(size as usize),
             idle: Mutex::default(),
@@ -77,6 +85,7 @@ struct Idle {
 impl Pool {
     /// No connection yet.
     pub(super) fn new(options: &PostgresOptions) -> Pool {
+        let partition = |name, size| Partition::new(name, size, options.metrics.as_ref());
         Pool {
             connector: options.connector.clone(),
             // The pooler was checked when the store was opened.
@@ -87,10 +96,11 @@ impl Pool {
             // Shorter than the renewal timeout, so that a failed renewal reports the cause.
             retry_for: (options.lease / 5).clamp(PING_TIMEOUT, WAIT_FOR_CONNECTION),
             last_failure: Mutex::default(),
-            general: Partition::new(options.connections - RESERVED_CONNECTIONS),
-            coordination: Partition::new(1),
-            heartbeat: Partition::new(1),
+            general: partition("general", options.connections - RESERVED_CONNECTIONS),
+            coordination: partition("coordination", 1),
+            heartbeat: partition("heartbeat", 1),
             detector: RollbackDetector::default(),
+            metrics: options.metrics.clone(),
         }
     }
 
@@ -126,9 +136,22 @@ impl Pool {
                 }
             }
         };
+        let metrics = self.metrics.as_ref();
+        // Also records a wait that the caller abandons.
+        let timer = metrics.map(|it| {
+            it.wait_duration
+                .with_label_values(&[preferred.name])
+                .start_timer()
+        });
         let acquired = timeout(WAIT_FOR_CONNECTION, either).await;
+        drop(timer);
+        if let (Err(_), Some(metrics)) = (&acquired, metrics) {
+            metrics.timeouts.with_label_values(&[preferred.name]).inc();
+        }
         let (partition, permit) = acquired.map_err(|_| unavailable(EXHAUSTED))?;
         let permit = permit.map_err(|_| unavailable("the store is closed"))?;
+        let in_use =
+            metrics.map(|it| GaugeGuard::new(it.in_use.with_label_values(&[partition.name])));
         self.detector.ensure(true)?;
         let (connection, made) = match self.take_idle(partition).await {
             Some(idle) => idle,
@@ -144,6 +167,7 @@ impl Pool {
             made,
             partition,
             is_reserved: self.is_reserved(partition),
+            _in_use: in_use,
             _permit: permit,
         })
     }
@@ -236,6 +260,7 @@ pub(super) struct PoolConnection<'pool> {
     made: Instant,
     partition: &'pool Partition,
     is_reserved: bool,
+    _in_use: Option<GaugeGuard>,
     _permit: SemaphorePermit<'pool>,
 }
 
@@ -267,5 +292,34 @@ impl Deref for PoolConnection<'_> {
 impl DerefMut for PoolConnection<'_> {
     fn deref_mut(&mut self) -> &mut PgConnection {
         &mut self.connection
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn metrics_show_an_exhausted_pool() {
+        let metrics = PoolMetrics::register(&instrumentation::Registry::new()).unwrap();
+        // The socket does not exist, so checkouts keep their slots while they retry.
+        let options = PostgresOptions::new("host=/nonexistent user=a", 4, Duration::from_secs(60));
+        let pool = Pool::new(&options.unwrap().with_metrics(Some(metrics.clone())));
+        let size = pool.general.size;
+        assert_eq!(
+            metrics.limit.with_label_values(&["general"]).get(),
+            i64::from(size)
+        );
+        let in_use = metrics.in_use.with_label_values(&["general"]);
+        let mut connecting = Box::pin(pool.get());
+        assert!(futures::poll!(&mut connecting).is_pending());
+        assert_eq!(in_use.get(), 1);
+
+        let _rest = pool.general.permits.acquire_many(size - 1).await;
+        let error = pool.get().await.err().unwrap();
+        assert!(error.to_string().contains(EXHAUSTED));
+        assert_eq!(metrics.timeouts.with_label_values(&["general"]).get(), 1);
+        drop(connecting);
+        assert_eq!(in_use.get(), 0);
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use hosting::policy::Policy;
 use sqlx::{Sqlite, Transaction};
 
 use super::SqliteStore;
@@ -10,6 +11,7 @@ use super::error::failed;
 use super::lease::{begin, begin_fenced};
 use crate::codec::{count, to_integer};
 use crate::maintenance::{CLEAR_BACKLOG, RECORD_BACKLOG};
+use crate::totals::{self, TOTALS, Totals};
 use crate::{HostingStore, LeaderLease, MaintenanceStore, StoreError};
 
 impl SqliteStore {
@@ -40,5 +42,14 @@ impl MaintenanceStore for SqliteStore {
         let mut since = query.fetch_all(&mut *transaction).await.map_err(failed)?;
         transaction.commit().await.map_err(failed)?;
         since.pop().map(count).transpose()
+    }
+
+    async fn totals(&self, policy: &Policy, now: u64) -> Result<Totals, StoreError> {
+        let [charges_since, active_from, grace_from] = totals::parameters(policy, now);
+        let query = sqlx::query_as(TOTALS)
+            .bind(charges_since)
+            .bind(active_from)
+            .bind(grace_from);
+        Totals::from_row(query.fetch_one(&self.readers).await.map_err(failed)?)
     }
 }

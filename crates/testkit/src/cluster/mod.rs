@@ -252,7 +252,7 @@ impl Cluster {
             let mut counts = Vec::new();
             for node in &self.nodes {
                 if node.is_running() && node.role != Role::Front {
-                    counts.push(node.metric("minca_host_shards").await as u32);
+                    counts.push(node.metric("minca_host_shards_owned").await as u32);
                 }
             }
             let share = SHARDS / counts.len() as u32;

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use engine::{Lane, Party, PeerId, PeerMessage};
 use futures::FutureExt;
+use instrumentation::span;
 use link::LinkSender;
 use link::{ConnectionId, ToFront};
 use minca_record::content_id::ContentId;
@@ -22,6 +23,7 @@ use minca_sync::close::Close;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::{Instrument, Span};
 
 use crate::scheduling::Submitter;
 use crate::space::Input;
@@ -171,33 +173,35 @@ impl Task {
 
     async fn forward_messages(&self, mut inbound: mpsc::Receiver<Inbound>) -> Result<(), Close> {
         let connection = self.connection;
-        let forward = |message, bytes| {
+        let forward = |message, bytes, span| {
             self.send(Input::Message {
                 connection,
                 message,
                 bytes,
+                span,
             })
         };
         // Since the last barrier.
         let mut excess = 0;
         while let Some(next) = inbound.recv().await {
             let Inbound::Message(bytes) = next else {
-                forward(PeerMessage::Oversized, 0).await?;
+                forward(PeerMessage::Oversized, 0, Span::none()).await?;
                 continue;
             };
             let length = bytes.len();
+            let span = span!(None, "receive", bytes = length);
             // Boxed to keep idle connections small.
             let parsing = Box::pin(self.parser.parse(self.from, bytes, &self.disconnected));
-            let parsed = match parsing.await {
+            let parsed = match parsing.instrument(span!(&span, "parse")).await {
                 Ok(parsed) => parsed,
                 Err(ParseError::Disconnected) => break,
                 Err(ParseError::Panicked) => return Err(Close::InternalError),
                 Err(ParseError::TooLarge) => {
-                    forward(PeerMessage::Oversized, 0).await?;
+                    forward(PeerMessage::Oversized, 0, Span::none()).await?;
                     return Err(Close::TooBig);
                 }
             };
-            forward(parsed.message, length).await?;
+            forward(parsed.message, length, span).await?;
             excess += parsed.excess;
             if excess > UNRESERVED_BYTES {
                 let (sender, passed) = oneshot::channel();

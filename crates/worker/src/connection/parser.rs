@@ -42,7 +42,7 @@ pub(crate) struct Parser {
     memory_limit: usize,
     /// Orders the waiters for `memory` fairly.
     memory_queue: FairSemaphore,
-    limited: IntCounterVec,
+    limit_hits: IntCounterVec,
 }
 
 pub(crate) struct Parsed {
@@ -75,7 +75,7 @@ impl Parser {
             memory: Arc::new(Semaphore::new(memory_limit)),
             memory_limit,
             memory_queue: FairSemaphore::new(1),
-            limited: metrics.limited.clone(),
+            limit_hits: metrics.limit_hits.clone(),
         }
     }
 
@@ -139,7 +139,7 @@ impl Parser {
             return Ok(None);
         }
         if bytes > self.memory.available_permits() {
-            self.count("parse-memory");
+            self.count("parse_memory");
         }
         let permits = u32::try_from(bytes).ok();
         let permits = permits.filter(|_| bytes <= self.memory_limit);
@@ -152,7 +152,7 @@ impl Parser {
     }
 
     fn count(&self, limit: &str) {
-        self.limited.with_label_values(&[limit]).inc();
+        self.limit_hits.with_label_values(&[limit]).inc();
     }
 }
 
@@ -200,12 +200,16 @@ mod tests {
 
     #[tokio::test]
     async fn only_large_messages_wait_for_a_thread_and_only_while_connected() {
-        let metrics = WorkerMetrics::register(&prometheus::Registry::new()).unwrap();
+        let metrics = WorkerMetrics::for_test();
         let config = WorkerConfig {
             verify_threads: 1,
             ..WorkerConfig::default()
         };
-        let parser = Parser::new(Arc::new(CpuPool::start(1).unwrap()), &config, &metrics);
+        let parser = Parser::new(
+            Arc::new(CpuPool::start(1, &metrics).unwrap()),
+            &config,
+            &metrics,
+        );
         let from = Submitter::host(ContentId::of(b"a"));
         let disconnected = CancellationToken::new();
         disconnected.cancel();

@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
+use instrumentation::gauge_value;
 use link::ReadPolicy;
 use link::{ConnectionId, ToFront, ToWorker};
 use link::{LinkReceiver, LinkSender};
@@ -79,8 +79,8 @@ impl Router {
                 Some(command) = router.recv() => self.handle_command(command),
                 Some(ended) = self.tasks.join_next(), if !self.tasks.is_empty() => self.reap(ended),
             }
-            let count = self.connections.len() as u64;
-            self.shared.connections.store(count, Ordering::Relaxed);
+            let count = gauge_value(self.connections.len());
+            self.shared.metrics.connections.set(count);
         }
         drop(router);
         self.connections.clear();

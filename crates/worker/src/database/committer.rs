@@ -7,11 +7,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use engine::StoreFailure;
 use engine::rows::{Batch, VersionRow};
+use instrumentation::{record_result, span};
 use minca_record::content_id::ContentId;
+use prometheus::{Histogram, IntCounterVec};
 use store::{BatchError, Lease, Shard, SpaceBatch, Store, StoreError};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tracing::{Instrument, Span};
 
 use crate::jobs::FlushQueue;
+use crate::metrics::WorkerMetrics;
 use crate::shards::Leases;
 
 /// Queued batches per shard. An engine has at most one.
@@ -24,6 +28,8 @@ const BATCHES_PER_COMMIT: usize = 64;
 pub(crate) struct Committer {
     /// Indexed by shard number.
     shards: Vec<mpsc::Sender<Command>>,
+    results: IntCounterVec,
+    duration: Histogram,
     versions: Arc<AtomicU64>,
 }
 
@@ -33,6 +39,7 @@ enum Command {
         /// The lease under which the space was opened.
         lease: Lease,
         batch: SpaceBatch,
+        span: Span,
         done: oneshot::Sender<Result<(), StoreFailure>>,
     },
     /// Replies once all earlier commands have completed.
@@ -47,6 +54,7 @@ impl Committer {
         leases: &watch::Receiver<Leases>,
         flush_queue: &Arc<FlushQueue>,
         concurrency: usize,
+        metrics: &WorkerMetrics,
     ) -> Committer {
         let permits = Arc::new(Semaphore::new(concurrency.max(1)));
         let versions = Arc::default();
@@ -59,12 +67,18 @@ impl Committer {
                 flush_queue: Arc::clone(flush_queue),
                 permits: Arc::clone(&permits),
                 versions: Arc::clone(&versions),
+                group_size: metrics.commit_group_size.clone(),
             };
             tokio::spawn(task.run(waiting));
             commands
         };
         let shards = (0..store.shards()).map(start).collect();
-        Committer { shards, versions }
+        Committer {
+            shards,
+            versions,
+            results: metrics.commits.clone(),
+            duration: metrics.commit_duration.clone(),
+        }
     }
 
     /// Whether a shard's task has died. While this handle exists, only a panic ends one.
@@ -99,15 +113,28 @@ impl Committer {
         lease: Lease,
         space: ContentId,
         batch: Arc<Batch>,
+        span: Span,
     ) -> Result<(), StoreFailure> {
+        let _timer = self.duration.start_timer();
         let (done, outcome) = oneshot::channel();
         let command = Command::Commit {
             lease,
             batch: SpaceBatch { space, batch },
+            span: span.clone(),
             done,
         };
-        self.submit(lease.shard, command).await?;
-        outcome.await.map_err(|_| StoreFailure::Lost)?
+        let result = match self.submit(lease.shard, command).await {
+            Ok(()) => outcome.await.unwrap_or(Err(StoreFailure::Lost)),
+            Err(failure) => Err(failure),
+        };
+        let label = match result {
+            Ok(()) => "ok",
+            Err(StoreFailure::Lost) => "fenced",
+            Err(StoreFailure::Unavailable | StoreFailure::DoesNotFit) => "error",
+        };
+        self.results.with_label_values(&[label]).inc();
+        record_result(&span, label, label == "error");
+        result
     }
 }
 
@@ -119,6 +146,7 @@ struct Task {
     flush_queue: Arc<FlushQueue>,
     /// Limits concurrent commits across shards.
     permits: Arc<Semaphore>,
+    group_size: Histogram,
     versions: Arc<AtomicU64>,
 }
 
@@ -136,13 +164,20 @@ impl Task {
             }
             let mut batches = Vec::new();
             let mut committed = Vec::new();
+            let mut spans = Vec::new();
             let mut settled = Vec::new();
             let current = self.leases.borrow().lease_of(self.shard);
             for command in group.drain(..) {
                 match command {
-                    Command::Commit { lease, batch, done } if current == Some(lease) => {
+                    Command::Commit {
+                        lease,
+                        batch,
+                        span,
+                        done,
+                    } if current == Some(lease) => {
                         batches.push(batch);
                         committed.push(done);
+                        spans.push(span);
                     }
                     Command::Commit { lease, done, .. } => {
                         let is_paused = self.leases.borrow().has(&lease);
@@ -155,7 +190,7 @@ impl Task {
                 }
             }
             if let Some(lease) = current {
-                let outcomes = self.commit(lease, &batches).await;
+                let outcomes = self.commit(lease, &batches, spans).await;
                 for (done, outcome) in committed.into_iter().zip(outcomes) {
                     // A dropped engine reloads its state when the space reopens.
                     let _ = done.send(outcome);
@@ -169,13 +204,29 @@ impl Task {
     }
 
     /// Commits and schedules the flush, even if the submitting spaces have closed.
-    async fn commit(&self, lease: Lease, batches: &[SpaceBatch]) -> Vec<Result<(), StoreFailure>> {
+    async fn commit(
+        &self,
+        lease: Lease,
+        batches: &[SpaceBatch],
+        spans: Vec<Span>,
+    ) -> Vec<Result<(), StoreFailure>> {
         if batches.is_empty() {
             return Vec::new();
         }
+        self.group_size.observe(batches.len() as f64);
+        // A span has one parent, so the other commits link to it.
+        let span = span!(
+            spans.first().and_then(Span::id),
+            "group_commit",
+            commits = batches.len()
+        );
+        for other in spans.iter().skip(1) {
+            other.follows_from(&span);
+        }
         let (store, to_commit) = (Arc::clone(&self.store), batches.to_vec());
+        let commit = async move { store.commit(&lease, &to_commit).await };
         // Spawned, so that a panic does not end the shard's task.
-        let outcome = tokio::spawn(async move { store.commit(&lease, &to_commit).await })
+        let outcome = tokio::spawn(commit.instrument(span))
             .await
             .unwrap_or_else(|error| {
                 tracing::error!(panicked = error.is_panic(), "a commit task failed");

@@ -1,4 +1,4 @@
-//! Tracks database outages for the log, the metrics and `/ready`.
+//! Tracks database outages for the log and `/ready`.
 //!
 //! A database can fail in part: a full disk rejects commits but serves reads and lease renewals.
 //! Failures are therefore tracked per kind of operation. Each one also schedules a write probe,
@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use prometheus::IntCounterVec;
 use store::{StepKind, Store, StoreError};
 use tokio::time::{Duration, Instant, timeout};
 
@@ -35,19 +34,6 @@ enum Operation {
     Probe,
 }
 
-impl Operation {
-    fn label(self) -> &'static str {
-        match self {
-            Operation::Store(StepKind::Read) => "read",
-            Operation::Store(StepKind::Lease) => "lease",
-            Operation::Store(StepKind::Segment) => "segment",
-            Operation::Store(StepKind::Space) => "space",
-            Operation::Store(StepKind::Commit) => "commit",
-            Operation::Probe => "probe",
-        }
-    }
-}
-
 /// Observes the result of every store operation.
 #[derive(Debug)]
 pub(crate) struct StoreMonitor {
@@ -55,18 +41,16 @@ pub(crate) struct StoreMonitor {
     probe_due: AtomicBool,
     /// How long an operation must keep failing before the host is unready.
     grace: Duration,
-    failures: IntCounterVec,
 }
 
 impl StoreMonitor {
-    /// `failures` counts failed operations by kind. `lease` is the duration of a lease.
-    pub(crate) fn new(failures: IntCounterVec, lease: Duration) -> StoreMonitor {
+    /// `lease` is the duration of a lease.
+    pub(crate) fn new(lease: Duration) -> StoreMonitor {
         StoreMonitor {
             outage: Mutex::new(None),
             probe_due: AtomicBool::new(false),
             // A lease that cannot be renewed is paused after the same time.
             grace: lease.min(MAX_GAP) * 2 / 3,
-            failures,
         }
     }
 
@@ -124,7 +108,6 @@ impl StoreMonitor {
     }
 
     fn failed(&self, operation: Operation, error: &StoreError) {
-        self.failures.with_label_values(&[operation.label()]).inc();
         self.probe_due.store(true, Ordering::Relaxed);
         // These may concern a single space. The probe finds out whether they affect all.
         let is_isolated = operation != Operation::Probe
@@ -214,8 +197,7 @@ mod tests {
     const COMMIT: Operation = Operation::Store(StepKind::Commit);
 
     fn monitor() -> StoreMonitor {
-        let failures = IntCounterVec::new(prometheus::opts!("failures", "help"), &["step"]);
-        StoreMonitor::new(failures.unwrap(), Duration::from_secs(15))
+        StoreMonitor::new(Duration::from_secs(15))
     }
 
     /// Fails `operation` once a second while lease renewals succeed.

@@ -220,11 +220,7 @@ impl FileReader {
     /// Encodes `bytes` of a part as frames. `None` if that panics.
     async fn encode(&mut self, part: Part, offset: u64, bytes: Bytes) -> Option<Vec<FileFrame>> {
         let (node, want) = (self.shared.node, self.want.clone());
-        let served = self
-            .shared
-            .metrics
-            .file_bytes
-            .with_label_values(&["served"]);
+        let served = self.shared.metrics.file_bytes.with_label_values(&["out"]);
         served.inc_by(bytes.len() as u64);
         let cost = cost_of_bytes(bytes.len());
         let encode = move || file_frames(&node, &want, part, offset, &bytes);

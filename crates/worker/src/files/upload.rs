@@ -98,7 +98,7 @@ impl Uploader {
         };
         let kept = self.put_with_retry(&put).await;
         if kept == Ok(FileKept::Yes) {
-            let kept = self.shared.metrics.file_bytes.with_label_values(&["kept"]);
+            let kept = self.shared.metrics.file_bytes.with_label_values(&["in"]);
             kept.inc_by(bytes);
         }
         kept

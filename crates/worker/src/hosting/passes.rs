@@ -188,7 +188,7 @@ impl PassReader {
         record: PassRecord,
     ) -> Result<(), StoreError> {
         let (result, space) = match record {
-            PassRecord::Pass(read) => ("counts", Some(NewSpace::from(read.space()))),
+            PassRecord::Pass(read) => ("valid", Some(NewSpace::from(read.space()))),
             // The record key still identifies the space.
             PassRecord::Unreadable => {
                 let store = &self.hosting.store;
@@ -197,7 +197,7 @@ impl PassReader {
             }
             PassRecord::Closed(_) | PassRecord::Removed => {
                 context.tracker.remove(&pass.key);
-                ("none", None)
+                ("removed", None)
             }
         };
         let space = space.filter(|it| it.space != context.carry_space);

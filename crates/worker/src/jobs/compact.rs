@@ -38,7 +38,7 @@ impl SpaceJob for Compactor {
     }
 
     async fn run(shared: &Arc<Shared>, lease: &Lease, space: ContentId) -> Result<Next, Error> {
-        let failed = shared.metrics.compactions.with_label_values(&["failed"]);
+        let failed = shared.metrics.compactions.with_label_values(&["error"]);
         compact(shared, lease, space)
             .await
             .inspect_err(|_| failed.inc())?;
@@ -69,9 +69,9 @@ async fn compact(shared: &Shared, lease: &Lease, space: ContentId) -> Result<(),
         let _lock = shared.space_locks.lock(space).await;
         let step = compaction.step(store, bucket, random_id()?, unix_seconds());
         let step = step.await?;
-        metrics.segments.inc_by(step.written);
+        metrics.segments_written.inc_by(step.written);
         if !step.more {
-            metrics.compactions.with_label_values(&["done"]).inc();
+            metrics.compactions.with_label_values(&["ok"]).inc();
             return Ok(());
         }
     }

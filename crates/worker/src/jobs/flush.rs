@@ -10,12 +10,14 @@ use std::sync::Arc;
 use bucket::{FlushPolicy, Flushed, Unflushed, flush_space};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use instrumentation::{record_result, span};
 use jobs::{Error, Job, Next, Queue, Runner};
 use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
 use store::{Lease, Shard, StoreError};
 use tokio::sync::Semaphore;
 use tokio::time::{Duration, Instant, timeout};
+use tracing::Instrument;
 
 use super::MIN_INTERVAL;
 use super::breaker::CircuitBreaker;
@@ -284,13 +286,11 @@ async fn write_segment(shared: &Shared, lease: &Lease, space: ContentId) -> Resu
             result => result,
         }
     };
-    let flushed = shared
-        .queues
-        .flush
-        .breaker
-        .call(bucket, Box::pin(write))
-        .await?;
-    shared.metrics.segments.inc_by(flushed.segments);
+    let span = span!(None, "flush");
+    let write = Box::pin(write.instrument(span.clone()));
+    let flushed = shared.queues.flush.breaker.call(bucket, write).await;
+    let flushed = flushed.inspect_err(|_| record_result(&span, "error", true))?;
+    shared.metrics.segments_written.inc_by(flushed.segments);
     Ok(flushed)
 }
 
@@ -321,14 +321,14 @@ pub(crate) async fn flush_all(shared: &Shared) -> bool {
     }
     let mut is_complete = true;
     loop {
-        let segments = shared.metrics.segments.get();
+        let segments = shared.metrics.segments_written.get();
         match timeout(STALL_TIMEOUT, runs.next()).await {
             Ok(None) => break,
             Ok(Some(true)) => {}
             // If the whole bucket is down, do not wait for each space to fail in turn.
             Ok(Some(false)) if queues.flush.breaker.outage().is_some() => return false,
             Ok(Some(false)) => is_complete = false,
-            Err(_) if shared.metrics.segments.get() > segments => {}
+            Err(_) if shared.metrics.segments_written.get() > segments => {}
             Err(_) => {
                 tracing::warn!(
                     pending = runs.len(),

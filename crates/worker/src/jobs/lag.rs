@@ -39,13 +39,13 @@ pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
     let grace = bounds.to_write;
     let metrics = &shared.metrics;
     let lag = |label, bound| {
-        let seconds = metrics.bucket_lag_bound.with_label_values(&[label]);
+        let seconds = metrics.backup_lag_threshold.with_label_values(&[label]);
         seconds.set(whole_seconds(bound));
-        Lag::new(bound, grace, metrics.bucket_lag.with_label_values(&[label]))
+        Lag::new(bound, grace, metrics.backup_lag.with_label_values(&[label]))
     };
     let lags = [
-        lag("write", bounds.to_write),
-        lag("rewrite", bounds.to_rewrite),
+        lag("flush", bounds.to_write),
+        lag("compaction", bounds.to_rewrite),
     ];
     let context = (Arc::clone(shared), Arc::new(Mutex::new(lags)));
     let interval = scan_interval(shared.config.flush_after).min(MAX_INTERVAL);
@@ -59,8 +59,8 @@ async fn report((shared, lags): (Arc<Shared>, Arc<Mutex<[Lag; 2]>>)) -> Result<(
     let [to_write, to_rewrite] = &mut *lags.lock();
     if let Some(behind) = found {
         let files = i64::try_from(behind.files_to_fetch).unwrap_or(i64::MAX);
-        metrics.files_waiting.set(files);
-        let oldest = &metrics.oldest_waiting_file;
+        metrics.pending_files.set(files);
+        let oldest = &metrics.oldest_pending_file;
         oldest.set(whole_seconds(behind.to_fetch));
     }
     let now = Instant::now();

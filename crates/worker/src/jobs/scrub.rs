@@ -26,7 +26,7 @@ const VERSION_BYTES: u64 = 200;
 const MEMORY_DIVISOR: u64 = 4;
 
 /// The outcome when only files were scrubbed, because the versions would not fit in memory.
-const TOO_LARGE: &str = "too_large";
+const FILES_ONLY: &str = "files_only";
 
 pub(super) fn spawn(runner: &Runner, shared: &Arc<Shared>) {
     let (queue, interval) = (
@@ -73,21 +73,21 @@ impl SpaceJob for Scrubber {
         let Some(outcome) = shared.pause.unless_paused(outcome(shared, &space)).await else {
             return Ok(Next::Continue);
         };
-        let label = outcome.as_deref().unwrap_or("failed");
+        let label = outcome.as_deref().unwrap_or("error");
         shared.metrics.scrubs.with_label_values(&[label]).inc();
-        let is_intact = outcome? == "good";
+        let is_intact = outcome? == "ok";
         shared.store.mark_proven(lease, &space, is_intact).await?;
         Ok(Next::Done)
     }
 }
 
-/// Scrubs one space and returns the metric's `outcome` label.
+/// Scrubs one space and returns the metric's `result` label.
 async fn outcome(shared: &Shared, space: &ContentId) -> Result<&'static str, FlushError> {
     let (store, bucket) = (&*shared.store, &shared.bucket);
     let tally = store.tally(space).await?.unwrap_or_default();
     let memory = shared.config.space_memory as u64 / MEMORY_DIVISOR;
     let is_too_large = tally.versions.saturating_mul(VERSION_BYTES) > memory;
-    let mut success_label = if is_too_large { TOO_LARGE } else { "good" };
+    let mut success_label = if is_too_large { FILES_ONLY } else { "ok" };
     let progress = Progress::default();
     let scrub = || async {
         match is_too_large {
@@ -100,7 +100,7 @@ async fn outcome(shared: &Shared, space: &ContentId) -> Result<&'static str, Flu
     let mut report = scrub().await?;
     if report.as_ref().is_some_and(Proof::needs_restore) {
         stale_space::restore(shared, *space).await?;
-        success_label = "mended";
+        success_label = "repaired";
         report = scrub().await?;
     }
     let is_clean =
@@ -121,7 +121,7 @@ async fn outcome(shared: &Shared, space: &ContentId) -> Result<&'static str, Flu
     let differences = report.differences.len() as u64 - repaired;
     if differences == 0 {
         return Ok(if repaired > 0 {
-            "mended"
+            "repaired"
         } else {
             success_label
         });
@@ -130,5 +130,5 @@ async fn outcome(shared: &Shared, space: &ContentId) -> Result<&'static str, Flu
         differences,
         "a space is damaged in the database or in the bucket; run `holdfast verify` for details"
     );
-    Ok("differs")
+    Ok("damaged")
 }

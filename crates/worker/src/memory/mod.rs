@@ -6,6 +6,7 @@ mod budget;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use instrumentation::gauge_value;
 use minca_record::content_id::ContentId;
 use prometheus::{IntCounterVec, IntGauge};
 use tokio::sync::watch;
@@ -21,7 +22,7 @@ pub(crate) struct SpaceMemory {
     is_exhausted: watch::Sender<bool>,
     bytes: IntGauge,
     waiting: IntGauge,
-    pressure_events: IntCounterVec,
+    reclaims: IntCounterVec,
 }
 
 #[derive(Debug)]
@@ -53,7 +54,7 @@ pub(crate) enum Pressure {
 impl SpaceMemory {
     /// `limit` is in bytes.
     pub(crate) fn new(limit: usize, metrics: &WorkerMetrics) -> SpaceMemory {
-        metrics.memory_budget.set(gauge_value(limit));
+        metrics.memory_limit.set(gauge_value(limit));
         SpaceMemory {
             inner: Mutex::new(Inner {
                 budget: Budget::new(limit),
@@ -62,7 +63,7 @@ impl SpaceMemory {
             is_exhausted: watch::Sender::new(false),
             bytes: metrics.memory.clone(),
             waiting: metrics.waiting_for_memory.clone(),
-            pressure_events: metrics.memory_pressure.clone(),
+            reclaims: metrics.memory_reclaims.clone(),
         }
     }
 
@@ -113,10 +114,6 @@ impl SpaceMemory {
         self.bytes.set(gauge_value(inner.budget.usage()));
         self.waiting.set(gauge_value(inner.budget.waiting()));
     }
-}
-
-fn gauge_value(count: usize) -> i64 {
-    i64::try_from(count).unwrap_or(i64::MAX)
 }
 
 /// One space's share of the budget, released on drop.
@@ -176,12 +173,9 @@ impl MemoryShare {
         self.memory.dispatch(inner);
     }
 
-    /// Counts a result of memory pressure: `closed`, `given-back` or `refused`.
-    pub(crate) fn count_pressure(&self, outcome: &str) {
-        self.memory
-            .pressure_events
-            .with_label_values(&[outcome])
-            .inc();
+    /// Counts a response to memory pressure: `evict` or `shrink`.
+    pub(crate) fn count_reclaim(&self, action: &str) {
+        self.memory.reclaims.with_label_values(&[action]).inc();
     }
 }
 
@@ -213,7 +207,7 @@ mod tests {
 
     #[test]
     fn a_space_opened_under_pressure_is_signalled() {
-        let metrics = WorkerMetrics::register(&prometheus::Registry::new()).unwrap();
+        let metrics = WorkerMetrics::for_test();
         let memory = Arc::new(SpaceMemory::new(1 << 30, &metrics));
         memory.is_exhausted.send_replace(true);
         let mut share = memory.share(ContentId::of(b"space"));

@@ -5,16 +5,23 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::Instant;
 
+use instrumentation::{GaugeGuard, gauge_value};
 use parking_lot::{Condvar, Mutex};
+use prometheus::IntGauge;
 use tokio::sync::oneshot;
 
 use super::fair_queue::{FairQueue, Submitter};
+use crate::metrics::WorkerMetrics;
 
 type Task = Box<dyn FnOnce() + Send>;
 
 /// A fixed set of threads. After the pool is dropped they finish the queue and exit.
-pub(crate) struct CpuPool(Arc<Queue>);
+pub(crate) struct CpuPool {
+    queue: Arc<Queue>,
+    queued: IntGauge,
+}
 
 #[derive(Default)]
 struct Queue {
@@ -30,15 +37,21 @@ struct State {
 
 impl CpuPool {
     /// Starts `threads` threads, at least one.
-    pub(crate) fn start(threads: usize) -> std::io::Result<CpuPool> {
-        let pool = CpuPool(Arc::default());
+    pub(crate) fn start(threads: usize, metrics: &WorkerMetrics) -> std::io::Result<CpuPool> {
+        let pool = CpuPool {
+            queue: Arc::default(),
+            queued: metrics.cpu_queue.clone(),
+        };
+        metrics.cpu_threads.set(gauge_value(threads.max(1)));
         for number in 0..threads.max(1) {
-            let queue = Arc::clone(&pool.0);
+            let (queue, busy) = (Arc::clone(&pool.queue), metrics.cpu_busy.clone());
             let thread = std::thread::Builder::new().name(format!("cpu-{number}"));
             thread.spawn(move || {
                 while let Some(task) = queue.pop() {
+                    let started = Instant::now();
                     // The panic hook reports it, and the caller sees a dropped channel.
                     let _ = catch_unwind(AssertUnwindSafe(task));
+                    busy.inc_by(started.elapsed().as_secs_f64());
                 }
             })?;
         }
@@ -58,13 +71,15 @@ impl CpuPool {
         F: FnOnce() -> T + Send + 'static,
     {
         let (sender, result) = oneshot::channel();
+        let queued = GaugeGuard::new(self.queued.clone());
         let task = Box::new(move || {
+            drop(queued);
             if !sender.is_closed() {
                 let _ = sender.send(work());
             }
         });
-        self.0.state.lock().tasks.push(from, task, micros);
-        self.0.changed.notify_one();
+        self.queue.state.lock().tasks.push(from, task, micros);
+        self.queue.changed.notify_one();
         async { result.await.ok() }
     }
 }
@@ -76,8 +91,8 @@ pub(crate) fn cost_of_bytes(bytes: usize) -> u64 {
 
 impl Drop for CpuPool {
     fn drop(&mut self) {
-        self.0.state.lock().is_closed = true;
-        self.0.changed.notify_all();
+        self.queue.state.lock().is_closed = true;
+        self.queue.changed.notify_all();
     }
 }
 
@@ -102,7 +117,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_flood_does_not_starve_other_lanes_spaces_or_accounts() {
-        let pool = CpuPool::start(1).unwrap();
+        let metrics = WorkerMetrics::for_test();
+        let pool = CpuPool::start(1, &metrics).unwrap();
         let flooder = Submitter::host(ContentId::of(b"a"));
         let (release, gate) = std::sync::mpsc::sync_channel::<()>(0);
         let _blocker = pool.run(flooder, 1, move || gate.recv());
@@ -117,9 +133,12 @@ mod tests {
         others[1].space = ContentId::of(b"b");
         others[2].party = Party::Address(7);
         let others = others.map(submit);
+        assert!(metrics.cpu_queue.get() >= 1_003);
         drop(release);
         for position in others {
             assert!(position.await.unwrap() < 10);
         }
+        testkit::eventually_eq!(metrics.cpu_queue.get(), 0);
+        assert!(metrics.cpu_busy.get() > 0.0);
     }
 }

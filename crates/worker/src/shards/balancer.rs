@@ -255,7 +255,7 @@ impl Balancer {
 
     fn begin_handover(&mut self, lease: Lease) {
         let (table, began) = (Arc::clone(&self.table), Instant::now());
-        let seconds = self.shared.metrics.handover_seconds.clone();
+        let seconds = self.shared.metrics.handover_duration.clone();
         let drained = table.drain(lease.shard, DRAIN_TIMEOUT);
         self.handovers.push(Box::pin(async move {
             drained.await;

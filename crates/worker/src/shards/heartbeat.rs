@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use store::{StepKind, StoreError, WorkerInfo, WorkerLoad};
@@ -108,10 +107,10 @@ impl Heartbeat {
     }
 
     fn load(&self) -> WorkerLoad {
-        let open_spaces = self.shared.metrics.spaces.with_label_values(&["open"]);
+        let open_spaces = &self.shared.metrics.open_spaces;
         WorkerLoad {
             open_spaces: open_spaces.get().unsigned_abs(),
-            connections: self.shared.connections.load(Ordering::Relaxed),
+            connections: self.shared.metrics.connections.get().unsigned_abs(),
             versions_committed: self.shared.committer.versions_committed(),
         }
     }

@@ -138,8 +138,9 @@ impl LeaseTable {
         self.leases.send_if_modified(|it| change(&mut it.entries));
         let leases = self.leases.borrow();
         let count = leases.shards().count().try_into().unwrap_or(i64::MAX);
-        self.shared.metrics.shards.set(count);
+        self.shared.metrics.owned_shards.set(count);
         let leader = leases.lease_of(Shard::LEADER).and_then(LeaderLease::new);
+        self.shared.metrics.leader.set(leader.is_some().into());
         self.leader
             .send_if_modified(|it| std::mem::replace(it, leader) != leader);
     }
@@ -156,7 +157,7 @@ impl LeaseTable {
         if lease.shard != Shard::LEADER {
             self.shared
                 .metrics
-                .shard_changes
+                .lease_changes
                 .with_label_values(&[event])
                 .inc();
         }

@@ -12,6 +12,7 @@ use minca_sync::close::Close;
 use super::{Next, SpaceTask, connection_of, send};
 use crate::database::failure_of;
 use crate::hosting::{apply_passes_with_retry, may_change_passes};
+use crate::metrics::WorkerMetrics;
 use crate::scheduling::Submitter;
 use crate::shards::until_valid;
 use crate::shared::Shared;
@@ -54,9 +55,12 @@ impl SpaceTask {
                     true => Vetter::vet_in_carry_space,
                     false => Vetter::vet,
                 };
+                let span = self.trace.verify(job, count);
+                let timer = shared.metrics.verification_duration.start_timer();
                 self.in_flight.push(Box::pin(async move {
-                    let outcomes = verify(&shared.pool, check, from, versions, micros);
-                    let outcomes = outcomes.await;
+                    let outcomes = verify(&shared.pool, check, from, versions, micros).await;
+                    drop((timer, span));
+                    count_verifications(&shared.metrics, count, outcomes.as_ref());
                     let outcomes = outcomes.unwrap_or_else(|| {
                         tracing::error!(count, "a verification task failed; dropping its versions");
                         Outcomes::default()
@@ -134,8 +138,9 @@ impl SpaceTask {
             Effect::Commit { job, batch } => {
                 let has_passes = self.terms.is_carry_space && may_change_passes(&batch);
                 self.is_committing_passes = has_passes;
+                let span = self.trace.commit(batch.keep.len());
                 self.in_flight.push(Box::pin(async move {
-                    let outcome = shared.committer.commit(lease, space, batch).await;
+                    let outcome = shared.committer.commit(lease, space, batch, span).await;
                     // Before the engine acknowledges anything. A commit that reported failure may have succeeded.
                     if has_passes {
                         apply_passes_with_retry(&shared, lease, space).await;
@@ -222,6 +227,22 @@ impl SpaceTask {
         }
         Next::Continue
     }
+}
+
+/// `outcomes` is `None` if verification panicked.
+fn count_verifications(metrics: &WorkerMetrics, versions: usize, outcomes: Option<&Outcomes>) {
+    let count = |result: &str, versions: usize| {
+        metrics
+            .verifications
+            .with_label_values(&[result])
+            .inc_by(versions as u64);
+    };
+    let Some(outcomes) = outcomes else {
+        return count("error", versions);
+    };
+    let valid = outcomes.of_versions.iter().flatten().count();
+    count("valid", valid);
+    count("invalid", versions - valid);
 }
 
 /// Reads versions for a peer under a permit. Spawned, so that a busy space cannot hold the permit idle.

@@ -2,12 +2,13 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use engine::Judge;
 use engine::rows::{Terms, WaitingRow};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use instrumentation::{GaugeGuard, record_result, span};
 use link::{LinkSender, ToFront};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -15,9 +16,9 @@ use minca_record::did::Did;
 use minca_record::json::{self, Value};
 use minca_sync::close::Close;
 use minca_sync::shallow::Sums;
-use prometheus::IntGauge;
 use store::{Lease, StoreError};
 use tokio::sync::mpsc;
+use tracing::Instrument;
 
 use crate::connection::AuthenticatedPeer;
 use crate::hosting::apply_passes;
@@ -62,6 +63,12 @@ async fn begin(
             continue;
         };
         let lease = guard.lease();
+        let (started, span) = (Instant::now(), span!(None, "open_space"));
+        let count = |result: &str| {
+            let opens = &shared.metrics.space_opens;
+            opens.with_label_values(&[result]).inc();
+            record_result(&span, result, !matches!(result, "ok" | "not_found"));
+        };
         let mut share = shared.memory.share(space);
         let limit = shared.config.memory_wait_timeout;
         let wait = tokio::select! {
@@ -73,12 +80,18 @@ async fn begin(
                 // Registered before the first read, so that the task learns of every later change.
                 let registration = shared.open_spaces.register(space);
                 let opened = tokio::select! {
-                    opened = open(&shared, space, lease) => opened,
+                    opened = open(&shared, space, lease).instrument(span.clone()) => opened,
                     () = guard.closing() => Err(Rejection::NotOwner),
                 };
                 match opened {
                     Ok(opened) => {
-                        let while_open = (registration, OpenGauge::new(&shared));
+                        count("ok");
+                        let seconds = started.elapsed().as_secs_f64();
+                        shared.metrics.space_open_duration.observe(seconds);
+                        let while_open = (
+                            registration,
+                            GaugeGuard::new(shared.metrics.open_spaces.clone()),
+                        );
                         let task =
                             SpaceTask::new(shared, space, guard, opened, share, inputs, to_front);
                         let running = task.run(waiters.joining).map(move |inputs| {
@@ -90,14 +103,12 @@ async fn begin(
                     Err(rejection) => rejection,
                 }
             }
-            MemoryWait::TimedOut => {
-                share.count_pressure("refused");
-                Close::TryAgainLater.into()
-            }
+            MemoryWait::TimedOut => Close::TryAgainLater.into(),
             MemoryWait::ShardClosing => Rejection::NotOwner,
             MemoryWait::Abandoned => continue,
             MemoryWait::LinkDown => return Err(inputs),
         };
+        count(rejection.label());
         waiters.reject(rejection, &to_front).await;
     }
 }
@@ -108,6 +119,18 @@ enum Rejection {
     /// The front-end holds the handshake and retries.
     NotOwner,
     Refused(Close),
+}
+
+impl Rejection {
+    /// The `result` label in metrics.
+    fn label(self) -> &'static str {
+        match self {
+            Rejection::NotOwner => "unavailable",
+            Rejection::Refused(Close::NotAReader) => "not_found",
+            Rejection::Refused(Close::TryAgainLater) => "no_memory",
+            Rejection::Refused(_) => "error",
+        }
+    }
 }
 
 impl From<Close> for Rejection {
@@ -200,23 +223,6 @@ impl Waiters {
             }
         }
         MemoryWait::Abandoned
-    }
-}
-
-/// Counts a space as open for as long as it lives.
-struct OpenGauge(IntGauge);
-
-impl OpenGauge {
-    fn new(shared: &Shared) -> OpenGauge {
-        let open = shared.metrics.spaces.with_label_values(&["open"]);
-        open.inc();
-        OpenGauge(open)
-    }
-}
-
-impl Drop for OpenGauge {
-    fn drop(&mut self) {
-        self.0.dec();
     }
 }
 

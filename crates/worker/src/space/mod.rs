@@ -34,6 +34,7 @@ mod pull;
 mod restore;
 mod sockets;
 mod stall;
+mod trace;
 
 use bucket_reader::{BucketEvent, BucketReader};
 use file_effects::FileEffects;
@@ -41,6 +42,7 @@ use loader::Opened;
 pub(crate) use loader::{open_and_run, read_constitution};
 use sockets::{Admission, Sockets};
 use stall::StallGauge;
+use trace::WriteTrace;
 
 /// When the queue is full, connections wait, which applies backpressure to their sockets.
 const QUEUE_CAPACITY: usize = 64;
@@ -67,6 +69,7 @@ pub(crate) enum Input {
         connection: ConnectionId,
         message: PeerMessage,
         bytes: usize,
+        span: tracing::Span,
     },
     /// Dropped once the connection's earlier messages are handled.
     Barrier(ConnectionId, Barrier),
@@ -146,6 +149,7 @@ pub(crate) struct SpaceTask {
     barriers: Vec<(PeerId, Barrier)>,
     file_effects: FileEffects,
     stall: StallGauge,
+    trace: WriteTrace,
     /// When a peer last joined or sent a message.
     last_active: Millis,
     memory: MemoryShare,
@@ -196,6 +200,7 @@ impl SpaceTask {
             guard,
             last_active: shared.now(),
             stall: StallGauge::new(&shared.metrics),
+            trace: WriteTrace::default(),
             memory,
             reported_at: 0,
             is_report_stale: false,
@@ -259,7 +264,7 @@ impl SpaceTask {
                     }
                     pressure = self.memory.pressure() => match pressure {
                         Pressure::Close if self.is_idle() && self.inputs.is_empty() => {
-                            self.memory.count_pressure("closed");
+                            self.memory.count_reclaim("evict");
                             return self.inputs;
                         }
                         Pressure::Close => {
@@ -267,7 +272,7 @@ impl SpaceTask {
                             None
                         }
                         Pressure::Shrink => {
-                            self.memory.count_pressure("given-back");
+                            self.memory.count_reclaim("shrink");
                             Some(Event::GiveBack)
                         }
                         Pressure::Exhausted(is_exhausted) => Some(Event::Short(is_exhausted)),
@@ -405,11 +410,15 @@ impl SpaceTask {
                 connection,
                 message,
                 bytes,
-            } => Some(Event::Message {
-                peer: peer_of(connection),
-                message,
-                bytes,
-            }),
+                span,
+            } => {
+                self.trace.received(span);
+                Some(Event::Message {
+                    peer: peer_of(connection),
+                    message,
+                    bytes,
+                })
+            }
             Input::Barrier(connection, barrier) => {
                 self.barriers.push((peer_of(connection), barrier));
                 None
@@ -473,8 +482,7 @@ impl SpaceTask {
         }
         let evicted = match admission {
             Admission::Full | Admission::RateLimited => {
-                let code = Close::TryAgainLater.code();
-                send(&self.to_front, ToFront::Refused { connection, code }).await;
+                send(&self.to_front, ToFront::Limited { connection }).await;
                 return None;
             }
             Admission::Admitted => None,
@@ -499,6 +507,7 @@ impl SpaceTask {
 
     async fn handle(&mut self, event: Event) -> Next {
         self.is_committing_passes &= !matches!(event, Event::Committed { .. });
+        let _span = self.trace.before(&event);
         let mut effects = Vec::new();
         self.engine.handle(self.shared.now(), event, &mut effects);
         for effect in effects {
@@ -506,6 +515,7 @@ impl SpaceTask {
                 return Next::End;
             }
         }
+        self.trace.after(self.engine.is_ingesting());
         self.stall.set(self.engine.stall());
         let was_idle = self.idle_since.is_some();
         self.idle_since = match (self.is_idle(), self.idle_since) {

@@ -54,16 +54,16 @@ async fn pull_all(feed: &Feed) -> Result<(), FlushError> {
             continue;
         }
         let outcome = pull_segment(feed, segment).await?;
-        if outcome == "read" {
+        if outcome == "ok" {
             known.insert((segment.writer, segment.name.counter));
         }
-        let pulled = shared.metrics.pulled.with_label_values(&[outcome]);
+        let pulled = shared.metrics.segments_pulled.with_label_values(&[outcome]);
         pulled.inc();
     }
     Ok(())
 }
 
-/// Ingests a segment and returns the metric's `outcome` label.
+/// Ingests a segment and returns the metric's `result` label.
 async fn pull_segment(feed: &Feed, segment: &ListedSegment) -> Result<&'static str, FlushError> {
     let Feed { shared, space, .. } = feed;
     if segment.bytes > MAX_SEGMENT_BYTES {
@@ -81,8 +81,8 @@ async fn pull_segment(feed: &Feed, segment: &ListedSegment) -> Result<&'static s
     let _pulled = shared.queues.flush.pulling(*space);
     let ingested = match feed.ingest(read_segment(&bytes)).await? {
         Some(ingested) if ingested.missing.is_empty() => ingested,
-        _ => return Ok("waits"),
+        _ => return Ok("deferred"),
     };
     feed.record_segment(segment, ingested).await?;
-    Ok("read")
+    Ok("ok")
 }

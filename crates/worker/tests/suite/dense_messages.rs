@@ -38,7 +38,7 @@ async fn dense_messages_share_a_budget_that_ordinary_messages_bypass() {
     host.store.around.until_a_commit_waits().await;
     host.front.disconnect(1).await;
     send_dense(&mut host, 2, &b, 100_000).await;
-    eventually_eq!(host.limited("parse-memory"), 1);
+    eventually_eq!(host.limited("parse_memory"), 1);
 
     host.front
         .send_sync(3, |out| {

@@ -323,7 +323,7 @@ async fn metrics_report_the_count_and_age_of_waiting_files() {
     let files = [vec![1; 1_000], vec![2; 1_000]];
     let mut fixture = Fixture::start(config, &files).await;
     let metrics = fixture.host.metrics.clone();
-    let (count, oldest) = (&metrics.files_waiting, &metrics.oldest_waiting_file);
+    let (count, oldest) = (&metrics.pending_files, &metrics.oldest_pending_file);
     let files = files.map(|file| named(&file));
     fixture.name("one", &files).await;
     while count.get() != 2 || oldest.get() == 0 {

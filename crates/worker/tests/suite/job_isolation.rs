@@ -88,7 +88,7 @@ async fn a_flush_ends_although_the_space_commits_during_every_upload() {
             eventually!(gate.segments_waiting.load(Ordering::SeqCst) == 1);
             busy.write(&mut host.front, 1).await;
             gate.segments.add_permits(1);
-            eventually_eq!(host.metrics.segments.get(), upload);
+            eventually_eq!(host.metrics.segments_written.get(), upload);
         }
     };
     tokio::select! {

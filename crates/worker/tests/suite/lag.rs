@@ -20,8 +20,11 @@ async fn a_bucket_outage_raises_the_lag_and_writes_continue() {
     };
     let mut host =
         TestWorker::start_through(folder, config, "db", Arc::new(provider.clone())).await;
-    let behind = host.metrics.bucket_lag.with_label_values(&["write"]);
-    let bound = host.metrics.bucket_lag_bound.with_label_values(&["write"]);
+    let behind = host.metrics.backup_lag.with_label_values(&["flush"]);
+    let bound = host
+        .metrics
+        .backup_lag_threshold
+        .with_label_values(&["flush"]);
     let hosted = space(&[&key(1)], &[]);
     host.carry(&hosted).await;
     host.control.flush().await.unwrap();

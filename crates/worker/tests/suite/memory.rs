@@ -84,7 +84,7 @@ async fn churn(host: &mut TestWorker, count: u64, rounds: usize) -> Vec<i64> {
 async fn evicting_spaces_loses_no_data() {
     let mut host = running(BUDGET).await;
     churn(&mut host, 150, 2).await;
-    let closed = host.metrics.memory_pressure.with_label_values(&["closed"]);
+    let closed = host.metrics.memory_reclaims.with_label_values(&["evict"]);
     assert!(closed.get() >= 250, "{} closed", closed.get());
 }
 
@@ -133,7 +133,7 @@ async fn a_peer_that_times_out_waiting_for_memory_can_redial() {
     host.front.admit(3, spaces[1].id(), key(2).did()).await;
     assert_eq!(host.front.next_code(2).await, 1013);
     assert_eq!(host.front.next_code(3).await, 1013);
-    let refused = host.metrics.memory_pressure.with_label_values(&["refused"]);
+    let refused = host.metrics.space_opens.with_label_values(&["no_memory"]);
     assert_eq!(refused.get(), 1, "counted per space, not per peer");
     host.front.disconnect(1).await;
     host.open_spaces(0).await;
@@ -151,10 +151,7 @@ async fn an_active_space_frees_reclaimable_memory() {
         .map(|n| stranger.remove(&key(n).did(), &[]))
         .collect();
     host.front.send_versions(1, &changes).await;
-    let given_back = host
-        .metrics
-        .memory_pressure
-        .with_label_values(&["given-back"]);
+    let given_back = host.metrics.memory_reclaims.with_label_values(&["shrink"]);
     eventually!(given_back.get() > 0);
     let record = Pen::new(key(1), space).write(&Draft::first("a", "one"));
     host.front.push(1, &record).await;

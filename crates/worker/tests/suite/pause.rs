@@ -73,7 +73,7 @@ async fn a_pause_suspends_compaction_and_deletion_until_resumed() {
     host.control.flush().await.unwrap();
     assert!(host.control.delete(gone.id()).await.unwrap());
     host.control.flush().await.unwrap();
-    let compacted = host.metrics.compactions.with_label_values(&["done"]);
+    let compacted = host.metrics.compactions.with_label_values(&["ok"]);
 
     counted.take();
     tokio::time::sleep(Duration::from_millis(200)).await;
@@ -81,13 +81,13 @@ async fn a_pause_suspends_compaction_and_deletion_until_resumed() {
     assert_eq!(host.metrics.paused.get(), 1);
 
     // Paused again between two steps of a compaction.
-    let before = host.metrics.segments.get();
+    let before = host.metrics.segments_written.get();
     host.control.resume().await.unwrap();
     // Segments are the largest objects by far.
     until(|| counted.take().bytes_put > 2_000).await;
     host.control.pause().await.unwrap();
     assert_eq!(compacted.get(), 0);
-    let between = host.metrics.segments.get();
+    let between = host.metrics.segments_written.get();
     assert!(between > before, "the step in progress finished");
     counted.take();
     tokio::time::sleep(Duration::from_millis(200)).await;
@@ -98,7 +98,7 @@ async fn a_pause_suspends_compaction_and_deletion_until_resumed() {
     until(|| compacted.get() > 0 && host.metrics.deletions.count(bucket::DeletionKind::Space) > 0)
         .await;
     assert_eq!(host.metrics.paused.get(), 0);
-    eventually!(host.metrics.segments.get() > between);
+    eventually!(host.metrics.segments_written.get() > between);
     eventually_eq!(host.store.spaces_to_delete(Shard(0), 1).await.unwrap(), []);
     eventually_eq!(host.store.dropped_bodies(&hosted.id()).await.unwrap(), []);
 
@@ -121,7 +121,7 @@ async fn a_pause_suspends_scrubbing() {
     };
     let host = TestWorker::start_through(folder, config, "db", Arc::new(counted.clone())).await;
     host.control.pause().await.unwrap();
-    let scrubbed = host.metrics.scrubs.with_label_values(&["good"]);
+    let scrubbed = host.metrics.scrubs.with_label_values(&["ok"]);
     host.carry(&space(&[&key(1)], &[])).await;
     host.control.flush().await.unwrap();
     counted.take();

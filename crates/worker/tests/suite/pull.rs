@@ -72,7 +72,10 @@ async fn holds(host: &TestWorker, space: &Constitution, versions: &[ContentId]) 
 }
 
 fn pulled(host: &TestWorker, outcome: &str) -> u64 {
-    host.metrics.pulled.with_label_values(&[outcome]).get()
+    host.metrics
+        .segments_pulled
+        .with_label_values(&[outcome])
+        .get()
 }
 
 #[tokio::test]
@@ -140,16 +143,16 @@ async fn invalid_segments_are_skipped_and_incomplete_ones_are_retried() {
     let name = SegmentName::of(5, &huge).to_string();
     write(&host, &space, &name, &huge);
     host.front.join(1, space.id(), key(7).did()).await;
-    eventually!(pulled(&host, "damaged") > 1 && pulled(&host, "waits") > 1);
+    eventually!(pulled(&host, "damaged") > 1 && pulled(&host, "deferred") > 1);
     assert_eq!(
-        pulled(&host, "read"),
+        pulled(&host, "ok"),
         1,
         "another format holds nothing, and is read once"
     );
     assert!(!holds(&host, &space, &[id_of(&second)]).await);
 
     put(&host, &space, 3, &[&first]);
-    eventually!(pulled(&host, "read") == 3);
+    eventually!(pulled(&host, "ok") == 3);
     eventually!(holds(&host, &space, &[id_of(&first), id_of(&second)]).await);
     eventually!(damaged.exists() && pulled(&host, "too_large") > 0);
 }
@@ -174,10 +177,10 @@ async fn foreign_segments_are_never_modified_and_are_replaced_if_removed() {
         last = pen.write(&Draft::after(&last, Some("version")));
     }
     host.front.join(1, space.id(), key(1).did()).await;
-    eventually!(pulled(&host, "read") == 12);
+    eventually!(pulled(&host, "ok") == 12);
     host.front.push(1, &last).await;
     host.control.flush().await.unwrap();
-    let compacted = host.metrics.compactions.with_label_values(&["done"]);
+    let compacted = host.metrics.compactions.with_label_values(&["ok"]);
     eventually!(compacted.get() > 0);
     assert!(theirs.iter().all(|file| file.exists()));
 
@@ -222,7 +225,7 @@ async fn a_refused_copy_does_not_count_as_a_backup() {
     host.front.push(1, &genuine).await;
     host.front.next_stored(1).await;
     put(&host, &space, 2, &[&copy]);
-    eventually!(pulled(&host, "read") == 2);
+    eventually!(pulled(&host, "ok") == 2);
     host.control.flush().await.unwrap();
     assert_eq!(
         host.segments(),

@@ -84,8 +84,8 @@ async fn concurrent_writes_cause_no_false_differences() {
 async fn a_space_is_scrubbed_in_the_background_and_its_age_reported() {
     let (folder, _, _) = store_some().await;
     let host = TestWorker::start_again(folder, scrubbing(), "db").await;
-    eventually!(scrubs(&host, "good") >= 2);
-    assert_eq!(scrubs(&host, "differs") + scrubs(&host, "failed"), 0);
+    eventually!(scrubs(&host, "ok") >= 2);
+    assert_eq!(scrubs(&host, "damaged") + scrubs(&host, "error"), 0);
     eventually!(host.metrics.oldest_scrub.get() < 600);
     assert!(host.stop().await.0);
 }
@@ -98,8 +98,8 @@ async fn a_damaged_segment_is_found_in_the_background_and_counted() {
     assert!(segments.len() > 1);
     std::fs::write(&segments[0], "{}").unwrap();
     let host = TestWorker::start_again(folder, scrubbing(), "db").await;
-    eventually!(scrubs(&host, "differs") > 0);
-    assert_eq!(scrubs(&host, "good"), 0);
+    eventually!(scrubs(&host, "damaged") > 0);
+    assert_eq!(scrubs(&host, "ok"), 0);
     assert!(host.stop().await.0);
 }
 
@@ -125,9 +125,9 @@ async fn a_quarantined_copy_is_deleted_after_restore_and_scrub() {
         (after.versions, after.bytes),
         (before.versions, before.bytes)
     );
-    let good = scrubs(&host, "good");
-    eventually!(scrubs(&host, "good") != good);
-    assert_eq!(scrubs(&host, "differs"), 0);
+    let good = scrubs(&host, "ok");
+    eventually!(scrubs(&host, "ok") != good);
+    assert_eq!(scrubs(&host, "damaged"), 0);
     // Neither compaction nor deleting the quarantined copy lost any data.
     let (flushed, store, folder) = host.stop().await;
     assert!(flushed);
@@ -149,8 +149,8 @@ async fn the_files_of_an_oversized_space_are_still_scrubbed() {
         ..scrubbing()
     });
     let host = host.await;
-    eventually!(scrubs(&host, "too_large") > 0);
-    assert_eq!(scrubs(&host, "good"), 0);
+    eventually!(scrubs(&host, "files_only") > 0);
+    assert_eq!(scrubs(&host, "ok"), 0);
 }
 
 /// Corrupts a file in the bucket and returns the host once its scrub has noticed.
@@ -188,9 +188,9 @@ async fn damage_a_file(scrubbing: WorkerConfig) -> TestWorker {
     store.close().await;
 
     let host = TestWorker::start_again(folder, scrubbing, "db").await;
-    eventually!(scrubs(&host, "mended") > 0);
+    eventually!(scrubs(&host, "repaired") > 0);
     let kept = host.store.kept_file(&space.id(), &list.id()).await;
     assert_eq!(kept.unwrap(), None);
-    assert_eq!(scrubs(&host, "differs"), 0);
+    assert_eq!(scrubs(&host, "damaged"), 0);
     host
 }

@@ -120,7 +120,7 @@ impl Cluster {
 
 /// The workers' shard counts, in ascending order.
 fn counts<const N: usize>(hosts: [&TestWorker; N]) -> [i64; N] {
-    let mut counts = hosts.map(|host| host.metrics.shards.get());
+    let mut counts = hosts.map(|host| host.metrics.owned_shards.get());
     counts.sort_unstable();
     counts
 }
@@ -251,8 +251,8 @@ async fn a_handover_acknowledges_commits_in_flight_and_the_new_owner_flushes_the
     assert_eq!(first.front.next_stored(device.connection).await, [version]);
     assert_eq!(first.front.next_code(device.connection).await, 1001);
     eventually!(cluster.is_flushed(&device).await);
-    assert_eq!(first.metrics.segments.get(), 0);
-    assert_eq!(first.metrics.handover_seconds.get_sample_count(), 4);
+    assert_eq!(first.metrics.segments_written.get(), 0);
+    assert_eq!(first.metrics.handover_duration.get_sample_count(), 4);
     assert_eq!(
         first.front.read_policy(1, device.space.id()).await,
         ReadPolicy::Public
@@ -474,7 +474,7 @@ async fn a_socket_is_replaced_across_front_ends() {
     let (_, store, folder) = host.stop().await;
     let stores = (store as Arc<dyn Store>).into();
     let bucket = Bucket::new(objects(&folder).await, "").unwrap();
-    let metrics = WorkerMetrics::register(&prometheus::Registry::new()).unwrap();
+    let metrics = WorkerMetrics::register(&instrumentation::Registry::new()).unwrap();
     let ((multiplexer, end), node) = (link::Multiplexer::new(), key(900).did());
     let worker = Worker::start(config(AN_HOUR), node, id(1), stores, bucket, end, metrics);
     let _worker = worker.await.unwrap();

@@ -187,6 +187,7 @@ async fn a_full_space_evicts_a_stranger_instead_of_a_members_device() {
         .await;
     while !matches!(host.front.next_sync(1).await, Message::Versions(_)) {}
     host.front.join(2, space.id(), key(21).did()).await;
+    eventually!(host.metrics.connections.get() >= 2);
     assert_eq!(host.limited("peers"), 0);
     host.front.join(3, space.id(), key(22).did()).await;
     assert_eq!(host.front.next_code(2).await, 1013);
@@ -286,7 +287,7 @@ async fn commits_during_an_upload_wait_for_a_full_segment() {
     }
     push(&mut host.front).await;
     around.segments.add_permits(1_000);
-    while host.metrics.segments.get() < 2 {
+    while host.metrics.segments_written.get() < 2 {
         push(&mut host.front).await;
     }
     for segment in host.store.segments(&space.id()).await.unwrap() {
@@ -408,7 +409,7 @@ async fn a_paused_lease_delays_commits_and_keeps_peers_connected() {
     let version = note(&mut pen, "a");
     let id = id_of(&version);
     host.front.push(1, &version).await;
-    eventually!(host.metrics.commits_failed.get() > 0);
+    eventually!(host.metrics.commits.with_label_values(&["error"]).get() > 0);
     let held = host.store.versions(&space.id(), &[id], 1).await.unwrap();
     assert!(held.is_empty(), "stored under an expired lease");
     host.store

@@ -178,7 +178,9 @@ async fn scenario() {
         cluster.run(node, command).await;
         for worker in workers {
             assert_eq!(
-                cluster[worker].metric("minca_host_bucket_paused").await,
+                cluster[worker]
+                    .metric("minca_host_maintenance_paused")
+                    .await,
                 expected
             );
         }

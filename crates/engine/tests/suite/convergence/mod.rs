@@ -130,7 +130,7 @@ fn check_with(shape: Shape, config: &EngineConfig, seed: Option<u64>) {
             assert_eq!(host.rows.versions.len(), versions.len(), "{case}");
             assert_eq!(client.versions.len(), versions.len(), "{case}");
             assert!(host.rows.waiting.is_empty(), "{case}");
-            assert_eq!(host.limited("asked-too-often"), 0, "{case}");
+            assert_eq!(host.limited("request_rate"), 0, "{case}");
         }
     }
 }

@@ -23,7 +23,7 @@ fn over_its_room_a_space_fetches_no_more_and_versions_go_in_all_the_same() {
     meeting.serve(7, &[&small, &large], nothing);
     assert_eq!(meeting.host.rows.versions.len(), 2);
     assert_eq!(meeting.host.files.kept.len(), 1);
-    assert_eq!(meeting.counted("no-room"), 1);
+    assert_eq!(meeting.counted("over_quota"), 1);
     // Where one goes another may come.
     let edit = meeting.pen.write(&Draft::after(&first, Some("two")));
     meeting.host.hear_versions(7, &[edit]);
@@ -41,7 +41,7 @@ fn a_file_larger_than_the_room_that_is_left_is_not_begun() {
     meeting.push("a", &[named(&small), named(&large)]);
     meeting.serve(7, &[&small, &large], nothing);
     assert!(meeting.holds(&small) && !meeting.holds(&large));
-    assert!(meeting.counted("no-room") > 0);
+    assert!(meeting.counted("over_quota") > 0);
     // It is told how much is left whenever it asks what is wanted.
     meeting.host.files.room = Some(5_000 + 32);
     meeting.pass(60_000);
@@ -76,7 +76,7 @@ fn a_full_space_begins_no_file_and_ends_what_was_begun() {
     meeting.push("b", &[named(&picture)]);
     meeting.serve(7, &[&film, &picture], nothing);
     assert!(meeting.holds(&film) && !meeting.holds(&picture));
-    assert!(meeting.host.limited("full") > 0);
+    assert!(meeting.host.limited("quota_full") > 0);
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn what_nobody_has_keeps_no_file_out() {
     meeting.serve(7, &[&real, &other], nothing);
     assert!(meeting.holds(&real));
     assert_eq!(meeting.host.files.kept.len(), 1);
-    assert_eq!(meeting.counted("no-room"), 0);
+    assert_eq!(meeting.counted("over_quota"), 0);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn of_files_begun_together_only_those_are_fetched_that_have_room_together() {
     meeting.push("a", &both);
     meeting.serve(7, &[&files[0], &files[1]], nothing);
     assert_eq!(meeting.host.files.kept.len(), 1);
-    assert!(meeting.counted("no-room") > 0);
+    assert!(meeting.counted("over_quota") > 0);
     assert!(meeting.host.files.is_quiet());
 }
 
@@ -135,7 +135,7 @@ fn what_is_in_the_bucket_of_a_file_keeps_the_room_for_all_of_it() {
     assert_eq!(meeting.host.files.parts_of(&named(&begun)), 1);
     meeting.push("b", &[named(&other)]);
     meeting.serve(7, &[&other], nothing);
-    assert_eq!(meeting.counted("no-room"), 1);
+    assert_eq!(meeting.counted("over_quota"), 1);
     assert!(!meeting.holds(&other));
 
     meeting.host.join(3, key(3).did());

@@ -57,6 +57,7 @@ pub fn read_key() -> SigningKey {
 pub enum AdmitReply {
     Accept,
     Refuse(u16),
+    Limit,
     NoReply,
 }
 
@@ -122,6 +123,9 @@ impl Worker {
                         AdmitReply::Refuse(code) => Some(ToFront::Refused {
                             connection: *connection,
                             code,
+                        }),
+                        AdmitReply::Limit => Some(ToFront::Limited {
+                            connection: *connection,
                         }),
                         AdmitReply::NoReply => None,
                     },
@@ -218,7 +222,7 @@ async fn start_front(
     let address = listener.local_addr().unwrap();
     let mut config = FrontConfig::default();
     change(&mut config);
-    let metrics = FrontMetrics::register(&prometheus::Registry::new()).unwrap();
+    let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
     let (listeners, identity) = (vec![tcp(listener)], HostIdentity::of(key(1)));
     let handle = Front::start(listeners, config, identity, directory, metrics.clone());
     (address, handle, metrics)
@@ -276,11 +280,19 @@ impl Host {
     }
 
     pub fn handshakes(&self, result: &str) -> u64 {
-        self.metrics.handshakes.with_label_values(&[result]).get()
+        let fault = match result {
+            "admitted" => "none",
+            "unavailable" | "overloaded" | "shutdown" | "internal_error" => "host",
+            _ => "client",
+        };
+        self.metrics
+            .handshakes
+            .with_label_values(&[result, fault])
+            .get()
     }
 
     pub fn limited(&self, limit: &str) -> u64 {
-        self.metrics.limited.with_label_values(&[limit]).get()
+        self.metrics.limit_hits.with_label_values(&[limit]).get()
     }
 
     pub fn sockets(&self, state: &str) -> i64 {

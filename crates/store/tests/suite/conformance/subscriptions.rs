@@ -6,15 +6,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use hosting::policy::Policy;
 use hosting::request::ReplayKey;
 use hosting::subscription::{
-    Carry, Invoice, JsonText, Subscription, SubscriptionId, UnknownMember,
+    Carry, Invoice, JsonText, State, Subscription, SubscriptionId, UnknownMember,
 };
 use hosting::sweep::{Overdue, Sweep};
 use minca_record::hash::sha256;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use store::{
-    AcceptedRequest, NewSpace, OverdueSubscription, StoreError, SubscriptionChange, Subscriptions,
-    Written,
+    AcceptedRequest, HostingStore, NewSpace, OverdueSubscription, StoreError, SubscriptionChange,
+    Subscriptions, Written,
 };
 
 use super::model::did;
@@ -315,7 +315,7 @@ impl Model {
     }
 
     /// Requests are asked for at `asked`, no earlier than the last one came.
-    async fn check(&self, store: &dyn Subscriptions, policy: &Policy, now: u64, asked: u64) {
+    async fn check(&self, store: &dyn HostingStore, policy: &Policy, now: u64, asked: u64) {
         for number in 0..IDS {
             let expected = self.subscriptions.get(&id(number).to_string());
             let found = store.subscription(&id(number)).await.unwrap();
@@ -324,6 +324,18 @@ impl Model {
         for (request, until) in &self.requests {
             let found = store.has_accepted(request, asked).await.unwrap();
             assert_eq!(found, *until >= asked);
+        }
+        let was_free = Policy {
+            charges_since: NOW - 14 * DAY,
+            ..policy.clone()
+        };
+        for policy in [policy, &was_free, &Policy::free(None)] {
+            let totals = store.totals(policy, now).await.unwrap();
+            let expected = [State::Active, State::Grace, State::Lapsed].map(|state| {
+                let all = self.subscriptions.values();
+                all.filter(|it| it.state(policy, now) == state).count() as u64
+            });
+            assert_eq!([totals.active, totals.grace, totals.lapsed], expected);
         }
         let times = Overdue::at(policy, now).unwrap();
         let (mut found, mut after) = (Vec::new(), None);
@@ -378,7 +390,7 @@ fn any_subscription(random: &mut StdRng, number: u32, revision: u64) -> Subscrip
 }
 
 pub(crate) async fn whatever_is_written_of_subscriptions_gives_what_the_model_gives(
-    store: &dyn Subscriptions,
+    store: &dyn HostingStore,
 ) {
     let random = &mut StdRng::seed_from_u64(1);
     let mut model = Model::default();

@@ -68,7 +68,7 @@ impl Cluster {
 
     async fn two_workers(&self) -> [TestWorker; 2] {
         let workers = [self.worker(1).await, self.worker(2).await];
-        eventually!(workers.iter().all(|it| it.metrics.shards.get() == 2));
+        eventually!(workers.iter().all(|it| it.metrics.owned_shards.get() == 2));
         workers
     }
 
@@ -129,7 +129,7 @@ async fn passes_suspension_and_detach_reach_another_workers_peers() {
         .wait_applied(Scope::Subscription(subscription.id))
         .await
         .unwrap();
-    assert_eq!(owner.metrics.spaces.with_label_values(&["open"]).get(), 0);
+    assert_eq!(owner.metrics.open_spaces.get(), 0);
     assert_eq!(owner.front.next_code(3).await, 4003);
 }
 
@@ -176,7 +176,11 @@ async fn flush_and_pause_cover_all_workers_and_a_hung_flush_delays_no_other_chan
         host.front.next_stored(1).await;
     }
     control.flush().await.unwrap();
-    assert!(workers.iter().all(|it| it.metrics.segments.get() == 1));
+    assert!(
+        workers
+            .iter()
+            .all(|it| it.metrics.segments_written.get() == 1)
+    );
 
     let [first, mut second] = workers;
     let [(deleted, _), (hung, _)] = cluster.spaces(|shard| second.worker.holds(shard));

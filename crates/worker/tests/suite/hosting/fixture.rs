@@ -19,8 +19,8 @@ use minca_record::signing::SigningKey;
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
 use store::{
-    Holder, HostingStore, NewSpace, Reasons, SqliteStore, Store, SubscriptionChange, Subscriptions,
-    Written,
+    Holder, HostingStore, NewSpace, Reasons, SqliteStore, Store, StoreMetrics, SubscriptionChange,
+    Subscriptions, Written,
 };
 use tokio::time::timeout;
 use worker::{Hosting, Stores, WorkerConfig};
@@ -44,6 +44,7 @@ pub(crate) fn config() -> WorkerConfig {
 pub(crate) struct Fixture {
     pub(crate) host: TestWorker,
     pub(crate) store: Arc<SqliteStore>,
+    store_metrics: StoreMetrics,
 }
 
 impl Fixture {
@@ -72,17 +73,23 @@ impl Fixture {
         objects: Arc<dyn Objects>,
     ) -> Fixture {
         let store = Arc::new(open(&folder, "db").await);
+        let store_metrics = StoreMetrics::register(&instrumentation::Registry::new()).unwrap();
+        let instrumented = store_metrics.instrument(Arc::clone(&store));
         let hosting = has_hosting.then(|| Hosting {
-            store: Arc::clone(&store) as Arc<dyn HostingStore>,
+            store: Arc::clone(&instrumented) as Arc<dyn HostingStore>,
             policy: Policy::free(None),
         });
         let stores = Stores {
-            spaces: Arc::clone(&store) as Arc<dyn Store>,
+            spaces: instrumented,
             hosting,
         };
         let holder = Holder([7; 16]);
         let host = TestWorker::start_with(folder, config, stores, holder, objects).await;
-        Fixture { host, store }
+        Fixture {
+            host,
+            store,
+            store_metrics,
+        }
     }
 
     pub(crate) async fn stop(self) -> tempfile::TempDir {
@@ -170,13 +177,13 @@ impl Fixture {
 
     /// Injects a database failure at `step`, runs `action`, and waits for the failure.
     pub(crate) async fn failing_at(&mut self, step: &str, action: impl AsyncFnOnce(&mut Fixture)) {
-        let failures = &self.host.metrics.store_failures;
-        let failed = failures.with_label_values(&["space"]);
-        let before = failed.get();
+        let operations = self.store_metrics.operations.clone();
+        let failed = || ["subscriptions", "maintenance"].map(|it| operations.count(it, "error"));
+        let before = failed();
         self.fail_at(step).await;
         action(self).await;
         let wait = async {
-            while failed.get() == before {
+            while failed() == before {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };

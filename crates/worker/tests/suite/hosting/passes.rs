@@ -48,7 +48,7 @@ async fn a_space_is_served_while_its_pass_exists() {
     fixture.write(4, &account, &again).await;
     let opened = fixture.store.open(&club.id()).await.unwrap().unwrap();
     assert_eq!(opened.sums.len(), 1);
-    assert_eq!((fixture.read("counts"), fixture.read("none")), (2, 1));
+    assert_eq!((fixture.read("valid"), fixture.read("removed")), (2, 1));
 }
 
 #[tokio::test]
@@ -152,6 +152,8 @@ async fn a_carry_space_does_not_open_until_its_pending_passes_are_applied() {
     front.admit_on(2, carry, account.did(), read_key).await;
     let (connection, code) = (ConnectionId(2), Close::CouldNotOpen.code());
     assert_eq!(front.next(2).await, ToFront::Refused { connection, code });
+    let opens = &fixture.host.metrics.space_opens;
+    assert!(opens.with_label_values(&["error"]).get() > 0);
     fixture.clear_fault().await;
     fixture.push(3, &account, &pass).await;
     assert!(fixture.is_hosted(&club).await);

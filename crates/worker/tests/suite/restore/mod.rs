@@ -41,7 +41,7 @@ async fn a_body_dropped_before_database_loss_is_compacted_after_the_restore() {
     .await;
     until_restored(&host).await;
     eventually!(!bucket_text(&host.folder).contains("to be superseded"));
-    eventually!(host.metrics.compactions.with_label_values(&["done"]).get() > 0);
+    eventually!(host.metrics.compactions.with_label_values(&["ok"]).get() > 0);
     assert_restored(&host, &lost).await;
     // Small segments are merged.
     eventually!(segments(&host.folder).len() < 5);
@@ -67,7 +67,7 @@ async fn versions_that_depend_on_a_damaged_segment_stay_restorable() {
     };
     let host = start_restoring(folder, &lost, config()).await;
     until_restored(&host).await;
-    eventually!(host.metrics.compactions.with_label_values(&["done"]).get() > 0);
+    eventually!(host.metrics.compactions.with_label_values(&["ok"]).get() > 0);
     let (_, store, folder) = host.stop().await;
     store.close().await;
     drop(store);
@@ -158,7 +158,7 @@ async fn segments_compacted_after_a_listing_are_found_by_the_next() {
         ..config()
     };
     let host = TestWorker::start_again(folder, compacts, "db").await;
-    eventually!(host.metrics.compactions.with_label_values(&["done"]).get() > 0);
+    eventually!(host.metrics.compactions.with_label_values(&["ok"]).get() > 0);
     let (_, store, folder) = host.stop().await;
     store.close().await;
     drop(store);

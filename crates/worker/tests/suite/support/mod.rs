@@ -12,6 +12,7 @@ use testkit::pen;
 use ::store::{Holder, Lease, NewSpace, Shard, SqliteStore, TakeLease};
 use bucket::{Bucket, FolderStore, Objects};
 use bytes::Bytes;
+use instrumentation::Registry;
 use link::{ConnectionId, FrontEnd, ReadPolicy, ToFront, ToWorker};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -21,7 +22,6 @@ use minca_record::json::{Object, Value};
 use minca_sync::envelope::{Envelope, write_sync};
 use minca_sync::frame::Frame;
 use minca_sync::message::{Hello, Message, write_push_update, write_versions};
-use prometheus::Registry;
 use tokio::time::timeout;
 use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
 
@@ -143,13 +143,13 @@ impl TestWorker {
 
     /// Waits until `count` spaces are open.
     pub async fn open_spaces(&self, count: i64) {
-        let open = self.metrics.spaces.with_label_values(&["open"]);
+        let open = &self.metrics.open_spaces;
         eventually_eq!(open.get(), count);
     }
 
     /// How often a limit of sync took effect.
     pub fn limited(&self, limit: &str) -> u64 {
-        self.metrics.limited.with_label_values(&[limit]).get()
+        self.metrics.limit_hits.with_label_values(&[limit]).get()
     }
 
     pub fn segments(&self) -> usize {
@@ -327,6 +327,7 @@ impl Front {
                 ToFront::Credit { .. } | ToFront::Throttled { .. } => continue,
                 ToFront::Admitted { connection }
                 | ToFront::NotOwner { connection }
+                | ToFront::Limited { connection }
                 | ToFront::Refused { connection, .. }
                 | ToFront::Close { connection, .. } => *connection,
                 ToFront::Send { connection, bytes }
@@ -387,6 +388,7 @@ impl Front {
         loop {
             match self.next(connection).await {
                 ToFront::Close { code, .. } | ToFront::Refused { code, .. } => return code,
+                ToFront::Limited { .. } => return 1013,
                 _ => {}
             }
         }

@@ -1,0 +1,106 @@
+//! The leader's job that exports host-wide totals, so that a scrape never queries the database.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hosting::policy::Policy;
+use instrumentation::{Registry, gauge_value};
+use jobs::{Error, Job, JobMetrics, Next, Queue, Runner};
+use prometheus::IntGaugeVec;
+use store::{HostingStore, LeaderLease};
+use tokio::sync::watch;
+
+use crate::clock::seconds_since_1970;
+
+const MIN_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval grows with the query's duration, so the job uses at most 1 % of one connection.
+const INTERVAL_PER_QUERY_TIME: u32 = 100;
+const NO_LABELS: &[&str] = &[];
+
+/// Vectors, even without labels, because only those can be removed again.
+#[derive(Clone)]
+pub(super) struct TotalsMetrics {
+    subscriptions: IntGaugeVec,
+    spaces: IntGaugeVec,
+    bytes: IntGaugeVec,
+}
+
+impl TotalsMetrics {
+    pub(super) fn register(registry: &Registry) -> prometheus::Result<TotalsMetrics> {
+        let metrics = TotalsMetrics {
+            subscriptions: registry.gauges(
+                "minca_host_subscriptions",
+                "Subscriptions by state: active, grace or lapsed. Leader only, if hosting is on.",
+                &[("state", &[])],
+            )?,
+            spaces: registry.gauges(
+                "minca_host_stored_spaces",
+                "Spaces in the database, including those that await deletion. Leader only.",
+                &[],
+            )?,
+            bytes: registry.gauges(
+                "minca_host_stored_bytes",
+                "Logical size of all spaces by kind: records or files. Leader only.",
+                &[("kind", &[])],
+            )?,
+        };
+        metrics.clear();
+        Ok(metrics)
+    }
+
+    fn clear(&self) {
+        for gauges in [&self.subscriptions, &self.spaces, &self.bytes] {
+            gauges.reset();
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct TotalsJob {
+    pub(super) store: Arc<dyn HostingStore>,
+    /// `None` if hosting is off.
+    pub(super) policy: Option<Policy>,
+    pub(super) metrics: TotalsMetrics,
+}
+
+impl TotalsJob {
+    /// Exports the totals while `leadership` holds a lease, and removes them when it ends.
+    pub(super) async fn run(
+        self,
+        mut leadership: watch::Receiver<Option<LeaderLease>>,
+        job_metrics: JobMetrics,
+    ) {
+        while leadership.wait_for(Option::is_some).await.is_ok() {
+            let (runner, queue) = (Runner::new(job_metrics.clone()), Queue::default());
+            queue.trigger(());
+            let job = Job::new("totals").backoff(MIN_INTERVAL / 4, MIN_INTERVAL * 10);
+            runner.spawn(job, &queue, self.clone(), |job, ()| job.refresh());
+            let is_running = leadership.wait_for(Option::is_none).await.is_ok();
+            runner.stop().await;
+            self.metrics.clear();
+            if !is_running {
+                return;
+            }
+        }
+    }
+
+    async fn refresh(self) -> Result<Next, Error> {
+        let started = Instant::now();
+        let policy = self.policy.clone().unwrap_or_else(Policy::paid);
+        let totals = self.store.totals(&policy, seconds_since_1970()).await?;
+        let set = |gauges: &IntGaugeVec, labels: &[&str], value: u64| {
+            gauges.with_label_values(labels).set(gauge_value(value));
+        };
+        let metrics = &self.metrics;
+        if self.policy.is_some() {
+            set(&metrics.subscriptions, &["active"], totals.active);
+            set(&metrics.subscriptions, &["grace"], totals.grace);
+            set(&metrics.subscriptions, &["lapsed"], totals.lapsed);
+        }
+        set(&metrics.bytes, &["records"], totals.record_bytes);
+        set(&metrics.bytes, &["files"], totals.file_bytes);
+        set(&metrics.spaces, NO_LABELS, totals.spaces);
+        let interval = started.elapsed() * INTERVAL_PER_QUERY_TIME;
+        Ok(Next::After(interval.max(MIN_INTERVAL)))
+    }
+}

@@ -1,0 +1,123 @@
+//! Metrics and spans for database operations and the Postgres connection pool.
+
+use std::sync::Arc;
+
+use instrumentation::{OperationMetrics, Registry, child_span};
+use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
+
+use crate::{Answer, Around, Call, Step, StoreAround, StoreError};
+
+/// The values of [`Call::group`]. A histogram per method would be over a thousand series.
+const GROUPS: &[&str] = &[
+    "commit",
+    "lookup",
+    "open_space",
+    "read",
+    "cluster",
+    "control",
+    "backup",
+    "files",
+    "maintenance",
+    "subscriptions",
+    "rate_limit",
+    "audit",
+    "recovery",
+    "probe",
+];
+
+/// Store middleware that records every call. Clones share their values.
+#[derive(Clone, Debug)]
+pub struct StoreMetrics {
+    /// Calls by [`Call::group`].
+    pub operations: OperationMetrics,
+}
+
+impl StoreMetrics {
+    /// Creates and registers the metrics. Fails if a name is already registered.
+    pub fn register(registry: &Registry) -> prometheus::Result<StoreMetrics> {
+        let operations = OperationMetrics::register(
+            registry,
+            (
+                "minca_host_database_operations_total",
+                "Database operations. One is cancelled if its caller times out or shuts down.",
+            ),
+            (
+                "minca_host_database_operation_duration_seconds",
+                "Duration of database operations, including the wait for a connection.",
+            ),
+            GROUPS,
+        )?;
+        Ok(StoreMetrics { operations })
+    }
+
+    /// Wraps `store`. The result implements the same store traits.
+    pub fn instrument<S: ?Sized>(&self, store: Arc<S>) -> Arc<StoreAround<StoreMetrics, S>> {
+        let around = self.clone();
+        Arc::new(StoreAround { store, around })
+    }
+}
+
+impl Around for StoreMetrics {
+    fn around<T: Send>(
+        &self,
+        step: Step,
+        answer: impl Future<Output = Answer<T>> + Send,
+    ) -> impl Future<Output = Answer<T>> + Send {
+        let Step { name, group, .. } = step;
+        self.around_call(Call { name, group }, answer)
+    }
+
+    fn around_call<T: Send>(
+        &self,
+        Call { name, group }: Call,
+        answer: impl Future<Output = Answer<T>> + Send,
+    ) -> impl Future<Output = Answer<T>> + Send {
+        debug_assert!(GROUPS.contains(&group), "unlisted group {group}");
+        let span = child_span!("database", operation = group, method = name);
+        self.operations.observe(group, span, answer, is_healthy)
+    }
+}
+
+/// Whether the database worked, even if its answer is negative.
+fn is_healthy<T>(result: &Answer<T>) -> bool {
+    use StoreError::{Deleting, Fenced, NotHeld};
+    matches!(result, Ok(_) | Err(Fenced | NotHeld | Deleting))
+}
+
+/// The metrics of the Postgres connection pool. Clones share their values.
+#[derive(Clone, Debug)]
+pub struct PoolMetrics {
+    pub(crate) in_use: IntGaugeVec,
+    pub(crate) limit: IntGaugeVec,
+    pub(crate) wait_duration: HistogramVec,
+    pub(crate) timeouts: IntCounterVec,
+}
+
+impl PoolMetrics {
+    /// Creates and registers the metrics. Fails if a name is already registered.
+    pub fn register(registry: &Registry) -> prometheus::Result<PoolMetrics> {
+        let labels = [("pool", &["general", "coordination", "heartbeat"][..])];
+        Ok(PoolMetrics {
+            in_use: registry.gauges(
+                "minca_host_database_pool_connections_in_use",
+                "Postgres connections that are checked out.",
+                &labels,
+            )?,
+            limit: registry.gauges(
+                "minca_host_database_pool_connections_limit",
+                "Size of the Postgres connection pool.",
+                &labels,
+            )?,
+            wait_duration: registry.latencies(
+                "minca_host_database_pool_wait_duration_seconds",
+                "Time spent waiting for a free slot in the Postgres connection pool.",
+                &labels,
+            )?,
+            timeouts: registry.counters(
+                "minca_host_database_pool_timeouts_total",
+                "Operations that failed because no Postgres connection became free.",
+                &labels,
+            )?,
+        })
+    }
+}
