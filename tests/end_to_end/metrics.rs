@@ -7,7 +7,7 @@ use crate::kit::metrics_at;
 use crate::roles::Tenant;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_holdfast");
-const REFERENCE: &str = include_str!("../../docs/reference/metrics.md");
+const REFERENCE: &str = "../../docs/reference/metrics.md";
 
 async fn metric(cluster: &Cluster, node: NodeId, name: &str) -> f64 {
     cluster[node].metric(&format!("minca_host_{name}")).await
@@ -64,6 +64,7 @@ async fn a_write_and_outages_move_the_metrics_of_each_role() {
         segments_written_total
         shards
         leader"#;
+    let reference = std::fs::read_to_string(REFERENCE).unwrap();
     for (node, role, own) in [(front, "front", of_front), (worker, "worker", of_worker)] {
         until_positive(&cluster, node, common).await;
         until_positive(&cluster, node, own).await;
@@ -73,7 +74,7 @@ async fn a_write_and_outages_move_the_metrics_of_each_role() {
         assert!(text.contains("database_operations_total{operation=\"audit\",result=\"error\"} 0"));
         let declared = text.lines().filter_map(|it| it.strip_prefix("# TYPE "));
         for name in declared.filter_map(|it| it.split(' ').next()) {
-            let is_documented = REFERENCE.contains(&format!("`{name}`"));
+            let is_documented = reference.contains(&format!("`{name}`"));
             assert!(is_documented || name.starts_with("process_"), "{name}");
         }
     }
