@@ -54,7 +54,7 @@ async fn it_passes_before_during_and_after_a_run_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_reports_every_fault_and_does_not_migrate() {
+async fn it_reports_every_fault_and_does_not_migrate_postgres() {
     let server = Server::start();
     let data = tempfile::tempdir().unwrap();
     let store = format!("--store-url={}", server.url());

@@ -94,7 +94,7 @@ async fn a_refused_account_follows_the_remedy_and_reads_every_version_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unacknowledged_versions_are_resent_and_a_lost_one_fails_the_run() {
+async fn unacknowledged_versions_are_resent_and_a_lost_one_fails_the_run_on_a_cluster() {
     let mut cluster = Cluster::new(BINARY, &["--lease-ttl=60s"]);
     let [first, second, worker] =
         [Role::Front, Role::Front, Role::Worker].map(|it| cluster.define(it));

@@ -113,7 +113,7 @@ async fn a_wrong_bucket_or_key_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_interrupted_first_start_can_be_repeated() {
+async fn an_interrupted_first_start_can_be_repeated_on_postgres() {
     let server = Server::start();
     divide(&server, 1).await;
     let store = format!("--store-url={}", server.url());

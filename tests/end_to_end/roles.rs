@@ -92,7 +92,7 @@ fn invalid_role_and_link_settings_are_refused_before_anything_is_created() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn concurrent_first_starts_agree_on_one_key_and_one_bucket() {
+async fn concurrent_first_starts_agree_on_one_key_and_one_bucket_on_postgres() {
     let server = Server::start();
     divide(&server, 4).await;
     let root = tempfile::tempdir().unwrap();
@@ -223,7 +223,7 @@ async fn a_cluster_is_served_administered_and_restored_without_a_writable_disk()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn start_up_waits_out_a_bucket_outage_but_not_a_misconfiguration() {
+async fn a_cluster_waits_out_a_bucket_outage_at_start_up_but_not_a_misconfiguration() {
     use crate::readiness::answers;
     let mut cluster = Cluster::new(BINARY, &[]);
     let node = cluster.define(Role::Front);
@@ -247,7 +247,7 @@ async fn start_up_waits_out_a_bucket_outage_but_not_a_misconfiguration() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_takes_no_shards_until_its_advertised_address_works() {
+async fn a_cluster_worker_takes_no_shards_until_its_advertised_address_works() {
     use crate::readiness::answers;
     let mut cluster = Cluster::new(BINARY, &[]);
     let node = cluster.define(Role::Worker);
@@ -266,7 +266,7 @@ async fn a_worker_takes_no_shards_until_its_advertised_address_works() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readiness_and_diagnostics_follow_the_role() {
+async fn readiness_and_diagnostics_follow_the_role_in_a_cluster() {
     let mut cluster = Cluster::new(BINARY, &[]);
     let front = cluster.add(Role::Front).await;
     assert!(

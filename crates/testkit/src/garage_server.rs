@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+use crate::services;
+
 /// The one bucket there is.
 pub const BUCKET: &str = "backup";
 /// Who may do everything there: key id and secret, formed as Garage has them.
@@ -63,9 +65,16 @@ pub struct Garage {
 /// # Panics
 /// Where there is no Garage to start.
 pub fn garage() -> &'static Garage {
-    static SERVER: OnceLock<Garage> = OnceLock::new();
+    services::assert_declared("garage");
     SERVER.get_or_init(Garage::start)
 }
+
+/// The server, unless `./test` runs without Garage: for tests that cover other backends too.
+pub fn garage_unless_skipped() -> Option<&'static Garage> {
+    (!services::is_skipped("garage")).then(|| SERVER.get_or_init(Garage::start))
+}
+
+static SERVER: OnceLock<Garage> = OnceLock::new();
 
 /// A prefix that no other test of this program has.
 pub fn fresh_prefix() -> String {
@@ -78,8 +87,7 @@ impl Garage {
         let found = Command::new("garage").arg("--version").output();
         assert!(
             found.is_ok_and(|it| it.status.success()),
-            "these tests need Garage, and there is no program `garage`: `./test` gets it, and so \
-             does `cargo install --locked garage`"
+            "`garage` is not on PATH: install it (see CONTRIBUTING.md), or run `./test`, which skips it"
         );
         let mut said = String::new();
         for _ in 0..TRIES {

@@ -14,5 +14,6 @@ pub mod pen;
 pub mod poll;
 pub mod postgres_server;
 pub mod s3_server;
+pub mod services;
 pub mod shapes;
 pub mod tls_proxy;

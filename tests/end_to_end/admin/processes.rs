@@ -5,7 +5,7 @@ use testkit::cluster::{Cluster, Role, SHARDS};
 use testkit::eventually;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_is_drained_and_returned_to_service_through_a_front_end() {
+async fn a_cluster_drains_its_leader_and_returns_it_to_service_through_a_front_end() {
     let mut cluster = Cluster::new(env!("CARGO_BIN_EXE_holdfast"), &[]);
     let nodes = [Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
     cluster.start_all(&nodes).await;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::support::{in_folder, on_garage, on_server};
+use crate::support::{in_folder, on_garage_unless_skipped, on_server};
 use bucket::{Bucket, BucketError, Carried, FolderStore, Objects, ProbeStep};
 use futures::StreamExt;
 use minca_record::content_id::ContentId;
@@ -26,13 +26,14 @@ struct Setup {
 async fn setup() -> Setup {
     let folder = tempfile::tempdir().unwrap();
     let server = S3Server::start().await;
+    let mut stores = vec![
+        in_folder(folder.path()).await,
+        on_server(&server),
+        Arc::new(InMemory::new()),
+    ];
+    stores.extend(on_garage_unless_skipped());
     Setup {
-        stores: vec![
-            in_folder(folder.path()).await,
-            on_server(&server),
-            on_garage(),
-            Arc::new(InMemory::new()),
-        ],
+        stores,
         _folder: folder,
         _server: server,
     }

@@ -25,7 +25,7 @@ async fn process(server: &Server, bucket: &Bucket) -> (Arc<PostgresStore>, Bucke
 }
 
 #[tokio::test]
-async fn checkpoints_are_coalesced_and_stop_every_process_after_a_rollback() {
+async fn checkpoints_are_coalesced_and_stop_every_process_after_a_postgres_rollback() {
     let mut server = Server::start();
     let objects = Arc::new(BadVendor::without_faults(Arc::new(InMemory::new())));
     let plain = Bucket::new(Arc::clone(&objects) as _, "").unwrap();

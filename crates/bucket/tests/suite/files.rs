@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::support::{in_folder, on_garage, on_server};
+use crate::support::{in_folder, on_garage_unless_skipped, on_server};
 use bucket::{Bucket, BucketError, FILE_PART, FilePlace, ListedFile, Objects};
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -93,11 +93,12 @@ impl Setup {
     }
 
     async fn keepers(&self) -> Vec<(&'static str, Arc<dyn Objects>)> {
-        vec![
+        let mut keepers = vec![
             ("folder", in_folder(self.folder.path()).await),
-            ("garage", on_garage()),
             ("s3", on_server(&self.server)),
-        ]
+        ];
+        keepers.extend(on_garage_unless_skipped().map(|objects| ("garage", objects)));
+        keepers
     }
 
     /// Those that take uploads in parts: the server in this process makes names of the keys of

@@ -129,7 +129,7 @@ async fn responding(response: &'static str) -> String {
 }
 
 #[tokio::test]
-async fn each_failure_has_its_own_diagnosis() {
+async fn each_failure_has_its_own_diagnosis_on_garage() {
     use garage_server::{BUCKET, OWNER as KEY, REGION};
     let server = S3Server::start().await;
     let garage = garage_server::garage().endpoint();

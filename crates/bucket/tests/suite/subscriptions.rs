@@ -231,7 +231,7 @@ async fn a_leader_stalled_at_any_request_cannot_undo_its_successor() {
 }
 
 #[tokio::test]
-async fn a_subscription_recreated_below_its_tombstone_is_renumbered() {
+async fn a_subscription_recreated_below_its_tombstone_is_renumbered_on_garage() {
     let mut it = Setup::new().await;
     it.bucket = Bucket::new(crate::support::on_garage(), "").unwrap();
     it.apply(50, false).await;

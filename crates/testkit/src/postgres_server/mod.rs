@@ -269,6 +269,7 @@ fn data_in(folder: &Path) -> PathBuf {
 
 /// The folder of Postgres' programs.
 fn programs() -> PathBuf {
+    crate::services::assert_declared("postgres");
     let named = std::env::var_os(PROGRAMS).map(PathBuf::from);
     let folder = named.or_else(newest_of_debian).unwrap_or_default();
     for program in ["initdb", "postgres"] {

@@ -15,6 +15,7 @@ pub struct PgBouncer {
 impl PgBouncer {
     /// Starts one with stock settings plus `settings`, lines such as `pool_mode = transaction`.
     pub fn start(server: &Server, settings: &str) -> PgBouncer {
+        crate::services::assert_declared("pgbouncer");
         let port = free_port();
         let users = server.write_secret("users.txt", &format!("\"{LOGIN}\" \"s3cret\"\n"));
         let config = format!(

@@ -8,7 +8,7 @@ use bucket::{FolderStore, Objects, RemoteBucket};
 use object_store::prefix::PrefixStore;
 
 use testkit::counted_requests::Counted;
-use testkit::garage_server::{self, fresh_prefix, garage};
+use testkit::garage_server::{self, Garage, fresh_prefix, garage};
 use testkit::s3_server::{BUCKET, OWNER, S3Server};
 
 /// A bucket's folder in this one.
@@ -24,7 +24,18 @@ pub(crate) fn on_server(server: &S3Server) -> Arc<dyn Objects> {
 
 /// A part of Garage's bucket that nobody else has.
 pub(crate) fn on_garage() -> Arc<dyn Objects> {
-    let all = remote_at_garage(garage_server::OWNER).open_store().unwrap();
+    fresh_store(garage())
+}
+
+/// As [`on_garage`], for a test that covers other backends too.
+pub(crate) fn on_garage_unless_skipped() -> Option<Arc<dyn Objects>> {
+    garage_server::garage_unless_skipped().map(fresh_store)
+}
+
+fn fresh_store(server: &Garage) -> Arc<dyn Objects> {
+    use garage_server::{BUCKET, OWNER, REGION};
+    let all = at(&server.endpoint(), BUCKET, Some(REGION), OWNER);
+    let all = all.open_store().unwrap();
     // Counted, since a shared store of any kind has no uploads with names.
     Arc::new(PrefixStore::new(Counted::new(all), fresh_prefix()))
 }
