@@ -41,6 +41,7 @@ mod served;
 mod shallow;
 mod stores;
 mod subscriptions;
+mod tls;
 mod traces;
 mod verifying;
 mod version_limits;

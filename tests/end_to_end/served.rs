@@ -63,11 +63,11 @@ impl Process {
             let line = lines.find_map(|line| line.strip_prefix(what).map(str::to_owned));
             line.expect("the host ended before it served")
         };
-        let (node, metrics) = (after("Serving on ws://"), after("Metrics on http://"));
-        let address = |url: &str| url.split('/').next().unwrap().parse().unwrap();
+        let (node, metrics) = (after("Serving on "), after("Metrics on "));
+        let address = |url: &str| url.split('/').nth(2).unwrap().parse().unwrap();
         Served {
             process: self,
-            url: NodeUrl::parse(&format!("ws://{node}")).unwrap(),
+            url: NodeUrl::parse(&node).unwrap(),
             listening: address(&node),
             metrics_listening: address(&metrics),
         }

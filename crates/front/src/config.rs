@@ -1,6 +1,7 @@
 //! Front-end configuration, with the defaults of 04 §7.
 
 use crate::http::proxy::TrustedProxy;
+use crate::http::tls::Tls;
 use crate::limits::rate::Rate;
 use crate::limits::suspended::SuspendedAddresses;
 use minca_record::did::Did;
@@ -33,6 +34,8 @@ pub struct FrontConfig {
     /// [`AddressKey`](crate::AddressKey) as an extension, and responses may carry a
     /// [`RouteLabel`](crate::RouteLabel).
     pub extra_routes: Option<axum::Router>,
+    /// Serves TLS instead of plain HTTP.
+    pub tls: Option<Tls>,
     /// The reverse proxies in front of the host, if any.
     pub trusted_proxy: Option<TrustedProxy>,
     /// Addresses whose requests get `429`.
@@ -90,7 +93,7 @@ pub struct Limits {
 /// Timeouts and intervals of a front-end.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
-    /// Timeout for a request's headers; then `408`.
+    /// Timeout for a request's headers; then `408`. A TLS handshake gets the same time.
     pub headers: Duration,
     /// Maximum age of an HTTP connection. A request in progress gets the same time again to finish.
     pub http: Duration,

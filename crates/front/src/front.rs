@@ -4,6 +4,7 @@ use crate::config::{FrontConfig, HostIdentity};
 use crate::connection;
 use crate::http::listener::Rejector;
 use crate::http::server::{routes, serve_http};
+use crate::http::tls::Tls;
 use crate::limits::address::AddressKey;
 use crate::metrics::FrontMetrics;
 use crate::routing::Directory;
@@ -15,10 +16,10 @@ use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 /// The entry point; see [`Front::start`].
 pub struct Front;
@@ -27,9 +28,8 @@ pub struct Front;
 pub struct FrontHandle {
     shared: Arc<Shared>,
     connections: TaskTracker,
-    accepting: Vec<JoinHandle<()>>,
-    routing: JoinHandle<()>,
-    suspending: JoinHandle<()>,
+    /// Listeners and background tasks, none of which ends by itself.
+    tasks: Vec<AbortOnDropHandle<()>>,
 }
 
 impl Front {
@@ -51,28 +51,27 @@ impl Front {
         let shared = Arc::new(Shared::new(&config, identity, directory, metrics));
         let router = routes(&shared, config.extra_routes);
         let connections = TaskTracker::new();
-        let accepting = listeners
-            .into_iter()
-            .map(|listener| {
-                tokio::spawn(accept(
-                    listener,
-                    Arc::clone(&shared),
-                    router.clone(),
-                    connections.clone(),
-                ))
-            })
-            .collect();
-        let routing = tokio::spawn(Arc::clone(&shared.router).run());
-        let suspending = tokio::spawn(close_suspended(
-            Arc::clone(&shared),
-            shared.suspended.changes(),
-        ));
+        let mut tasks = vec![
+            tokio::spawn(Arc::clone(&shared.router).run()),
+            tokio::spawn(close_suspended(
+                Arc::clone(&shared),
+                shared.suspended.changes(),
+            )),
+        ];
+        tasks.extend(listeners.into_iter().map(|listener| {
+            tokio::spawn(accept(
+                listener,
+                config.tls.clone(),
+                Arc::clone(&shared),
+                router.clone(),
+                connections.clone(),
+            ))
+        }));
+        tasks.extend(config.tls.map(|tls| tokio::spawn(tls.watch())));
         FrontHandle {
             shared,
             connections,
-            accepting,
-            routing,
-            suspending,
+            tasks: tasks.into_iter().map(AbortOnDropHandle::new).collect(),
         }
     }
 }
@@ -89,7 +88,7 @@ impl FrontHandle {
     ///
     /// Accepted handshakes have [`Timeouts::grace`](crate::Timeouts::grace) to finish. Connections that
     /// remain after [`Timeouts::drain`](crate::Timeouts::drain) are aborted. Link sessions end last.
-    pub async fn shutdown(mut self) {
+    pub async fn shutdown(self) {
         self.shared.enter(Phase::Draining);
         self.shared.sockets.close_admitted();
         self.connections.close();
@@ -98,27 +97,17 @@ impl FrontHandle {
             self.shared.enter(Phase::Stopped);
             self.connections.wait().await;
         }
-        for accepting in self.accepting.drain(..) {
-            accepting.abort();
-        }
     }
 
     /// Whether a listener or background task has died.
     pub fn has_failed(&self) -> bool {
-        self.routing.is_finished()
-            || self.suspending.is_finished()
-            || self.accepting.iter().any(JoinHandle::is_finished)
+        self.tasks.iter().any(AbortOnDropHandle::is_finished)
     }
 }
 
 impl Drop for FrontHandle {
     fn drop(&mut self) {
         self.shared.enter(Phase::Stopped);
-        for accepting in &self.accepting {
-            accepting.abort();
-        }
-        self.routing.abort();
-        self.suspending.abort();
     }
 }
 
@@ -129,16 +118,25 @@ async fn close_suspended(shared: Arc<Shared>, mut changes: watch::Receiver<HashS
     }
 }
 
-async fn accept<L>(mut listener: L, shared: Arc<Shared>, router: Router, connections: TaskTracker)
-where
+async fn accept<L>(
+    mut listener: L,
+    tls: Option<Tls>,
+    shared: Arc<Shared>,
+    router: Router,
+    connections: TaskTracker,
+) where
     L: Listener<Addr = SocketAddr>,
 {
     let rejector = Rejector::new(shared.timeouts.retry_after);
+    // A response would cost a TLS handshake, which the limits exist to prevent, so TLS just closes.
+    let rejector = tls.is_none().then_some(rejector);
     loop {
         let (io, from) = listener.accept().await;
         let Ok(permit) = Arc::clone(&shared.http_connections).try_acquire_owned() else {
             shared.metrics.record_limit("http_connections");
-            rejector.reject(io, StatusCode::SERVICE_UNAVAILABLE).await;
+            if let Some(rejector) = &rejector {
+                rejector.reject(io, StatusCode::SERVICE_UNAVAILABLE).await;
+            }
             continue;
         };
         let is_proxy = shared
@@ -153,22 +151,41 @@ where
         let Some(address_permit) = shared.http_per_address.try_acquire(address, max) else {
             let limit = "http_connections_per_address";
             shared.metrics.record_limit(limit);
-            rejector.reject(io, StatusCode::TOO_MANY_REQUESTS).await;
+            if let Some(rejector) = &rejector {
+                rejector.reject(io, StatusCode::TOO_MANY_REQUESTS).await;
+            }
             continue;
         };
-        let shared = Arc::clone(&shared);
-        let router = router.clone();
-        connections.spawn(async move {
-            // Boxed, so that the HTTP state is freed after the upgrade.
-            let serving = Box::pin(serve_http(io, from, Arc::clone(&shared), router));
-            let upgrade = tokio::select! {
-                upgrade = serving => upgrade,
-                () = shared.reached(Phase::Stopped) => None,
-            };
-            drop((permit, address_permit));
-            if let Some(upgrade) = upgrade {
-                connection::serve(upgrade, shared).await;
-            }
-        });
+        let (shared, router) = (Arc::clone(&shared), router.clone());
+        let permits = (permit, address_permit);
+        match tls.clone() {
+            None => connections.spawn(serve(io, from, permits, shared, router)),
+            Some(tls) => connections.spawn(async move {
+                let stream = tokio::select! {
+                    stream = tls.accept(io, &shared) => stream,
+                    () = shared.shutdown_grace_elapsed() => None,
+                };
+                if let Some(stream) = stream {
+                    serve(stream, from, permits, shared, router).await;
+                }
+            }),
+        };
+    }
+}
+
+/// Serves a connection as HTTP, holding `permits`, and then as a WebSocket if it upgrades.
+async fn serve<S, P>(io: S, from: SocketAddr, permits: P, shared: Arc<Shared>, router: Router)
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    // Boxed, so that the HTTP state is freed after the upgrade.
+    let serving = Box::pin(serve_http(io, from, Arc::clone(&shared), router));
+    let upgrade = tokio::select! {
+        upgrade = serving => upgrade,
+        () = shared.reached(Phase::Stopped) => None,
+    };
+    drop(permits);
+    if let Some(upgrade) = upgrade {
+        connection::serve(upgrade, shared).await;
     }
 }

@@ -74,6 +74,7 @@ pub struct FrontMetrics {
     pub limit_hits: IntCounterVec,
     pub http_requests: IntCounterVec,
     pub http_duration: HistogramVec,
+    pub tls_handshake_failures: IntCounter,
     pub link_sessions: IntGauge,
     pub link_failures: IntCounterVec,
     pub link_requests: OperationMetrics,
@@ -150,6 +151,11 @@ impl FrontMetrics {
                 "minca_host_http_request_duration_seconds",
                 "Time from request headers to response headers.",
                 &[("route", &[])],
+            )?,
+            tls_handshake_failures: registry.counter(
+                "minca_host_tls_handshake_failures_total",
+                "TLS handshakes on the public port that timed out or failed, for example because \
+                 the client rejected the certificate.",
             )?,
             link_sessions: registry.gauge(
                 "minca_host_link_sessions",

@@ -24,6 +24,7 @@ mod secret;
 mod settings;
 mod store;
 mod sync;
+mod tls;
 mod tracing;
 pub mod units;
 
@@ -41,4 +42,5 @@ pub use resources::{LimitReport, Resources, TooFewDescriptors, raise_descriptor_
 pub use settings::{Config, LogConfig, LogFormat, ProxyConfig};
 pub use store::{StoreConfig, StoreConfigError};
 pub use sync::SyncConfig;
+pub use tls::{TlsConfig, TlsConfigError};
 pub use tracing::TracingConfig;

@@ -157,6 +157,7 @@ async fn storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Result<()>
 fn configuration(loaded: &Loaded) -> Result<Finding> {
     loaded.config.hosting()?;
     loaded.config.check_cluster()?;
+    loaded.config.tls()?;
     if !loaded.config.admin_token_file.is_empty() {
         admin_access::token(&loaded.config)?;
     }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{ArgMatches, Args};
-use holdfast::config::{ConfigArgs, Environment, HostingConfig, LimitReport, Loaded, Resources};
+use holdfast::config::{Config, ConfigArgs, Environment, LimitReport, Loaded, Resources};
 use holdfast::roles::{Failure, Host, LinkKind};
 use holdfast::telemetry;
 use tokio::signal::unix::{SignalKind, signal};
@@ -45,7 +45,7 @@ pub(crate) async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCo
         _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
         _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
     };
-    say(&banner(&host, &loaded.config.hosting))?;
+    say(&banner(&host, &loaded.config))?;
     loop {
         let failure = tokio::select! {
             _ = terminate.recv() => break,
@@ -80,13 +80,18 @@ pub(crate) async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<ExitCo
 }
 
 /// The bound addresses, for the operator and for scripts.
-fn banner(host: &Host, hosting: &HostingConfig) -> String {
+fn banner(host: &Host, config: &Config) -> String {
     let mut text = String::new();
     if host.is_new() {
         text += "Created a new host key. Back up the host key file.\n";
     }
     if host.has_front() {
-        text += &format!("Serving on ws://{}/peer#{}\n", host.listening(), host.did());
+        let scheme = if config.tls.is_enabled() { "wss" } else { "ws" };
+        text += &format!(
+            "Serving on {scheme}://{}/peer#{}\n",
+            host.listening(),
+            host.did()
+        );
     }
     if let Some((bound, advertised)) = host.link_addresses() {
         text += &format!(
@@ -97,17 +102,22 @@ fn banner(host: &Host, hosting: &HostingConfig) -> String {
     text += &format!("Admin API on http://{}\n", host.admin_listening());
     text += &format!("Metrics on http://{}/metrics\n", host.metrics_listening());
     if host.has_front() {
-        text += &format!("{}\n", hosting_notice(hosting, host.listening()));
+        text += &format!("{}\n", hosting_notice(config, host.listening()));
     }
     text
 }
 
 /// Tells the operator whether apps can subscribe, and at which address.
-fn hosting_notice(hosting: &HostingConfig, address: SocketAddr) -> String {
-    if hosting.is_free_for_all() {
-        format!("Hosting is free for apps on this machine. In the app, enter http://{address}")
-    } else if hosting.enabled {
-        format!("Hosting is on. In the app, enter the public https URL for http://{address}")
+fn hosting_notice(config: &Config, address: SocketAddr) -> String {
+    let scheme = if config.tls.is_enabled() {
+        "https"
+    } else {
+        "http"
+    };
+    if config.hosting.is_free_for_all() {
+        format!("Hosting is free for apps on this machine. In the app, enter {scheme}://{address}")
+    } else if config.hosting.enabled {
+        format!("Hosting is on. In the app, enter the public https URL for {scheme}://{address}")
     } else {
         "Hosting is off, so apps cannot subscribe. Set `hosting.enabled` to turn it on.".to_owned()
     }

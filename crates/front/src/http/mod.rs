@@ -1,7 +1,8 @@
-//! The public port: listener, HTTP server and WebSocket upgrade.
+//! The public port: listener, TLS, HTTP server and WebSocket upgrade.
 
 mod cors;
 pub(crate) mod listener;
 pub(crate) mod proxy;
 pub(crate) mod server;
+pub(crate) mod tls;
 mod upgrade;

@@ -19,6 +19,7 @@ impl Config {
     pub fn front(&self) -> FrontConfig {
         FrontConfig {
             extra_routes: None,
+            tls: None,
             trusted_proxy: trusted_proxy(&self.proxy),
             suspended: SuspendedAddresses::default(),
             hide_read_key: !self.challenge_read_key,

@@ -173,6 +173,10 @@ pub struct Config {
     #[command(flatten)]
     pub log: LogConfig,
 
+    /// The table `[tls]`.
+    #[command(flatten)]
+    pub tls: super::TlsConfig,
+
     /// The table `[tracing]`.
     #[command(flatten)]
     pub tracing: super::TracingConfig,

@@ -7,7 +7,7 @@ use store::StoreError;
 use worker::StartError;
 
 use crate::admin_access::TokenError;
-use crate::config::{ClusterConfigError, HostingConfigError};
+use crate::config::{ClusterConfigError, HostingConfigError, TlsConfigError};
 use crate::database::DatabaseError;
 use crate::host_key::HostKeyError;
 use crate::open_bucket::OpenBucketError;
@@ -56,6 +56,9 @@ pub enum HostError {
     /// The role or link settings are invalid.
     #[error(transparent)]
     Cluster(#[from] ClusterConfigError),
+    /// The TLS settings are invalid.
+    #[error(transparent)]
+    Tls(#[from] TlsConfigError),
     /// The advertised link address does not lead to this worker, or not yet.
     #[error(
         "this worker cannot reach its own link port at {address}: {cause}; check `link.advertise` and `link.listen`"

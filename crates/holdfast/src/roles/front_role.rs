@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity};
+use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity, Tls};
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -23,6 +23,7 @@ impl FrontRole {
         config: &Config,
         services: &Services,
         listener: TcpListener,
+        tls: Option<Tls>,
         connector: Connector,
         metrics: FrontMetrics,
     ) -> FrontRole {
@@ -40,6 +41,7 @@ impl FrontRole {
             vec![front::tcp(listener)],
             FrontConfig {
                 extra_routes,
+                tls,
                 suspended: services.addresses.front(),
                 ..config.front()
             },

@@ -68,6 +68,7 @@ impl Host {
         port: Arc<MetricsPort>,
     ) -> Result<Host, HostError> {
         let operator = OperatorPorts::bind(config, port).await?;
+        let tls = config.tls()?;
         let registry = operator.registry();
         let metrics = Metrics::register(registry, &process, config.role, config.uses_postgres())?;
         let database = services::open_database(config, &operator, &metrics).await?;
@@ -105,7 +106,7 @@ impl Host {
                     .as_ref()
                     .map(|worker| worker.local_link(process.link()));
                 let connector = Connector::new(credentials, process.holder(), local);
-                Some(FrontRole::start(config, &services, listener, connector, metrics).await)
+                Some(FrontRole::start(config, &services, listener, tls, connector, metrics).await)
             }
             None => None,
         };
