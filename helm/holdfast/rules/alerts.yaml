@@ -1,0 +1,417 @@
+# Prometheus alerting rules. Runbooks: docs/operations/runbooks.md. Tests: tests/deploy/monitoring.
+#
+# All processes of an installation share one `job` label. The Helm chart scopes these rules by
+# replacing the job matcher as text, so spell it identically in every selector.
+groups:
+  - name: holdfast-slo
+    rules:
+      # Burn rate: the long window shows that the problem is significant, and the short one that it
+      # continues. The minimum count keeps a few failures on a quiet host from alerting.
+      - alert: HoldfastAvailabilityBudgetBurn
+        expr: |
+          sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[1h]))
+            / sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[1h])) > 14.4 * 0.001
+          and
+          sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[5m]))
+            / sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[5m])) > 14.4 * 0.001
+          and
+          sum by (job) (increase(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[1h])) > 20
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Devices cannot connect
+          description: "{{ $value | humanizePercentage }} of handshakes with {{ $labels.job }} failed in the last 1h. The objective allows 0.1%."
+          runbook_url: docs/operations/runbooks.md#holdfastavailabilitybudgetburn
+
+      - alert: HoldfastAvailabilityBudgetBurn
+        expr: |
+          sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[6h]))
+            / sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[6h])) > 6 * 0.001
+          and
+          sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[30m]))
+            / sum by (job) (rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[30m])) > 6 * 0.001
+          and
+          sum by (job) (increase(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[6h])) > 20
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Devices cannot connect
+          description: "{{ $value | humanizePercentage }} of handshakes with {{ $labels.job }} failed in the last 6h. The objective allows 0.1%."
+          runbook_url: docs/operations/runbooks.md#holdfastavailabilitybudgetburn
+
+      # Prometheus 3 stores le="1" as le="1.0".
+      - alert: HoldfastWriteLatencyBudgetBurn
+        expr: |
+          1 - sum by (job) (rate(minca_host_write_ack_duration_seconds_bucket{job=~"holdfast.*", le=~"1(.0)?"}[1h]))
+            / sum by (job) (rate(minca_host_write_ack_duration_seconds_count{job=~"holdfast.*"}[1h])) > 14.4 * 0.01
+          and
+          1 - sum by (job) (rate(minca_host_write_ack_duration_seconds_bucket{job=~"holdfast.*", le=~"1(.0)?"}[5m]))
+            / sum by (job) (rate(minca_host_write_ack_duration_seconds_count{job=~"holdfast.*"}[5m])) > 14.4 * 0.01
+          and
+          sum by (job) (increase(minca_host_write_ack_duration_seconds_count{job=~"holdfast.*"}[1h]))
+            - sum by (job) (increase(minca_host_write_ack_duration_seconds_bucket{job=~"holdfast.*", le=~"1(.0)?"}[1h])) > 100
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Writes are slow
+          description: "{{ $value | humanizePercentage }} of writes to {{ $labels.job }} took over 1 s in the last 1h. The objective allows 1%."
+          runbook_url: docs/operations/runbooks.md#holdfastwritelatencybudgetburn
+
+      - alert: HoldfastWriteLatencyBudgetBurn
+        expr: |
+          1 - sum by (job) (rate(minca_host_write_ack_duration_seconds_bucket{job=~"holdfast.*", le=~"1(.0)?"}[6h]))
+            / sum by (job) (rate(minca_host_write_ack_duration_seconds_count{job=~"holdfast.*"}[6h])) > 6 * 0.01
+          and
+          1 - sum by (job) (rate(minca_host_write_ack_duration_seconds_bucket{job=~"holdfast.*", le=~"1(.0)?"}[30m]))
+            / sum by (job) (rate(minca_host_write_ack_duration_seconds_count{job=~"holdfast.*"}[30m])) > 6 * 0.01
+          and
+          sum by (job) (increase(minca_host_write_ack_duration_seconds_count{job=~"holdfast.*"}[6h]))
+            - sum by (job) (increase(minca_host_write_ack_duration_seconds_bucket{job=~"holdfast.*", le=~"1(.0)?"}[6h])) > 100
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Writes are slow
+          description: "{{ $value | humanizePercentage }} of writes to {{ $labels.job }} took over 1 s in the last 6h. The objective allows 1%."
+          runbook_url: docs/operations/runbooks.md#holdfastwritelatencybudgetburn
+
+      - alert: HoldfastHostingApiErrors
+        expr: |
+          sum by (job) (rate(minca_host_http_requests_total{job=~"holdfast.*", route="host", code=~"5.."}[5m]))
+            / sum by (job) (rate(minca_host_http_requests_total{job=~"holdfast.*", route="host"}[5m])) > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The hosting API is failing
+          description: "{{ $value | humanizePercentage }} of hosting API requests to {{ $labels.job }} return a server error."
+          runbook_url: docs/operations/runbooks.md#holdfasthostingapierrors
+
+  - name: holdfast-cluster
+    rules:
+      - alert: HoldfastDown
+        expr: |
+          max by (job) (up{job=~"holdfast.*"}) == 0
+          or
+          absent(up{job=~"holdfast.*"})
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: No Holdfast process is reachable
+          description: Prometheus cannot scrape any process of {{ or $labels.job "Holdfast" }}.
+          runbook_url: docs/operations/runbooks.md#holdfastdown
+
+      - alert: HoldfastTargetDown
+        expr: |
+          up{job=~"holdfast.*"} == 0
+          and on (job)
+          up{job=~"holdfast.*"} == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A process is unreachable
+          description: Prometheus cannot scrape {{ $labels.instance }} of {{ $labels.job }}.
+          runbook_url: docs/operations/runbooks.md#holdfasttargetdown
+
+      - alert: HoldfastRestarting
+        expr: |
+          changes(process_start_time_seconds{job=~"holdfast.*"}[30m]) > 3
+        labels:
+          severity: warning
+        annotations:
+          summary: A process keeps restarting
+          description: "{{ $labels.instance }} of {{ $labels.job }} restarted {{ $value }} times in 30 minutes."
+          runbook_url: docs/operations/runbooks.md#holdfastrestarting
+
+      # Failed handshakes are counted by front-ends, so the availability alert cannot detect this.
+      - alert: HoldfastNoFrontEnd
+        expr: |
+          count by (job) (up{job=~"holdfast.*"} == 1)
+          unless
+          count by (job) (minca_host_build_info{job=~"holdfast.*", role!="worker"})
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: No front-end is running
+          description: "{{ $labels.job }} has no process that accepts devices."
+          runbook_url: docs/operations/runbooks.md#holdfastnofrontend
+
+      # Only workers report unowned shards, so the next alert cannot detect this.
+      - alert: HoldfastNoShardOwner
+        expr: |
+          count by (job) (up{job=~"holdfast.*"} == 1)
+          unless
+          sum by (job) (minca_host_shards_owned{job=~"holdfast.*"}) > 0
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: No worker owns a shard
+          description: "{{ $labels.job }} has no working worker and serves no space."
+          runbook_url: docs/operations/runbooks.md#holdfastnoshardowner
+
+      - alert: HoldfastShardsUnowned
+        expr: |
+          max by (job) (minca_host_shards_unowned{job=~"holdfast.*"}) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Some shards have no owner
+          description: "{{ $value }} shards of {{ $labels.job }} have no owner, so their spaces are unavailable."
+          runbook_url: docs/operations/runbooks.md#holdfastshardsunowned
+
+      - alert: HoldfastWorkerUnreachable
+        expr: |
+          sum by (job, instance) (rate(minca_host_link_failures_total{job=~"holdfast.*", reason="connect"}[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A front-end cannot reach a worker
+          description: "{{ $labels.instance }} of {{ $labels.job }} keeps failing to connect to a worker that owns shards."
+          runbook_url: docs/operations/runbooks.md#holdfastworkerunreachable
+
+      - alert: HoldfastJobFailing
+        expr: |
+          sum by (job, name) (minca_host_job_failing_items{job=~"holdfast.*"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A background job is failing
+          description: The {{ $labels.name }} job of {{ $labels.job }} is failing for {{ $value }} items.
+          runbook_url: docs/operations/runbooks.md#holdfastjobfailing
+
+      - alert: HoldfastSpacesStalled
+        expr: |
+          sum by (job, dependency) (minca_host_stalled_spaces{job=~"holdfast.*"}) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: Spaces cannot store new writes
+          description: "{{ $value }} spaces of {{ $labels.job }} are waiting for a {{ $labels.dependency }} dependency."
+          runbook_url: docs/operations/runbooks.md#holdfastspacesstalled
+
+  - name: holdfast-storage
+    rules:
+      # Includes cancelled operations, which is how timeouts are counted.
+      - alert: HoldfastDatabaseErrors
+        expr: |
+          sum by (job, instance) (rate(minca_host_database_operations_total{job=~"holdfast.*", result!="ok"}[2m]))
+            / sum by (job, instance) (rate(minca_host_database_operations_total{job=~"holdfast.*"}[2m])) > 0.1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Database operations are failing
+          description: "{{ $value | humanizePercentage }} of database operations fail on {{ $labels.instance }} of {{ $labels.job }}."
+          runbook_url: docs/operations/runbooks.md#holdfastdatabaseerrors
+
+      # These writes are never acknowledged, so the latency alert cannot detect them.
+      - alert: HoldfastCommitsFailing
+        expr: |
+          sum by (job) (rate(minca_host_commits_total{job=~"holdfast.*", result="error"}[2m]))
+            / sum by (job) (rate(minca_host_commits_total{job=~"holdfast.*"}[2m])) > 0.05
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Writes cannot be committed
+          description: "{{ $value | humanizePercentage }} of commits of {{ $labels.job }} fail."
+          runbook_url: docs/operations/runbooks.md#holdfastcommitsfailing
+
+      # Here and in the next three alerts, the second operand catches an event at start-up: increase()
+      # misses an increment that precedes the first scrape.
+      - alert: HoldfastDatabaseRollback
+        expr: |
+          sum by (job) (
+            increase(minca_host_database_rollbacks_total{job=~"holdfast.*"}[1h]) > 0
+            or
+            minca_host_database_rollbacks_total{job=~"holdfast.*"} > 0
+              and on (job, instance) time() - process_start_time_seconds{job=~"holdfast.*"} < 3600
+          )
+        labels:
+          severity: critical
+        annotations:
+          summary: The database has lost commits
+          description: "{{ $labels.job }} detected a database rollback in the last hour."
+          runbook_url: docs/operations/runbooks.md#holdfastdatabaserollback
+
+      - alert: HoldfastScrubFoundDamage
+        expr: |
+          sum by (job) (
+            increase(minca_host_scrubs_total{job=~"holdfast.*", result="damaged"}[6h]) > 0
+            or
+            minca_host_scrubs_total{job=~"holdfast.*", result="damaged"} > 0
+              and on (job, instance) time() - process_start_time_seconds{job=~"holdfast.*"} < 6 * 3600
+          )
+        labels:
+          severity: critical
+        annotations:
+          summary: The database and the backup differ
+          description: A scrub of {{ $labels.job }} found damaged or missing data in the last 6 hours.
+          runbook_url: docs/operations/runbooks.md#holdfastscrubfounddamage
+
+      - alert: HoldfastSegmentsLost
+        expr: |
+          sum by (job) (
+            increase(minca_host_segments_lost_total{job=~"holdfast.*"}[6h]) > 0
+            or
+            minca_host_segments_lost_total{job=~"holdfast.*"} > 0
+              and on (job, instance) time() - process_start_time_seconds{job=~"holdfast.*"} < 6 * 3600
+          )
+        labels:
+          severity: critical
+        annotations:
+          summary: A restore is incomplete
+          description: "{{ $labels.job }} could not read some backup segments during a restore in the last 6 hours."
+          runbook_url: docs/operations/runbooks.md#holdfastsegmentslost
+
+      - alert: HoldfastVersionsDropped
+        expr: |
+          sum by (job) (
+            increase(minca_host_versions_dropped_total{job=~"holdfast.*"}[6h]) > 0
+            or
+            minca_host_versions_dropped_total{job=~"holdfast.*"} > 0
+              and on (job, instance) time() - process_start_time_seconds{job=~"holdfast.*"} < 6 * 3600
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: Valid versions could not be stored
+          description: "{{ $labels.job }} dropped valid versions in the last 6 hours. This is a bug."
+          runbook_url: docs/operations/runbooks.md#holdfastversionsdropped
+
+      - alert: HoldfastBucketErrors
+        expr: |
+          sum by (job, operation) (rate(minca_host_bucket_operations_total{job=~"holdfast.*", result="error"}[5m]))
+            / sum by (job, operation) (rate(minca_host_bucket_operations_total{job=~"holdfast.*"}[5m])) > 0.1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Bucket requests are failing
+          description: "{{ $value | humanizePercentage }} of {{ $labels.operation }} requests from {{ $labels.job }} to the bucket fail."
+          runbook_url: docs/operations/runbooks.md#holdfastbucketerrors
+
+      - alert: HoldfastBackupLag
+        expr: |
+          max by (job) (
+            minca_host_backup_lag_seconds{job=~"holdfast.*", operation="flush"}
+              > minca_host_backup_lag_threshold_seconds{job=~"holdfast.*", operation="flush"}
+          )
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: Backups are behind
+          description: The oldest write to {{ $labels.job }} that is not in the bucket is {{ $value | humanizeDuration }} old.
+          runbook_url: docs/operations/runbooks.md#holdfastbackuplag
+
+      - alert: HoldfastCompactionLag
+        expr: |
+          max by (job) (
+            minca_host_backup_lag_seconds{job=~"holdfast.*", operation="compaction"}
+              > minca_host_backup_lag_threshold_seconds{job=~"holdfast.*", operation="compaction"}
+          )
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: Deleted data remains in the bucket
+          description: Compaction of {{ $labels.job }} is {{ $value | humanizeDuration }} behind.
+          runbook_url: docs/operations/runbooks.md#holdfastcompactionlag
+
+      - alert: HoldfastScrubOverdue
+        expr: |
+          max by (job) (minca_host_scrub_oldest_age_seconds{job=~"holdfast.*"}) > 14 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: Backups are not being verified
+          description: A space of {{ $labels.job }} was last scrubbed {{ $value | humanizeDuration }} ago. The schedule is weekly.
+          runbook_url: docs/operations/runbooks.md#holdfastscruboverdue
+
+      - alert: HoldfastRetentionClockLag
+        expr: |
+          max by (job) (minca_host_retention_clock_lag_seconds{job=~"holdfast.*"}) > 3600
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The system clock may be wrong
+          description: The retention clock of {{ $labels.job }} is {{ $value | humanizeDuration }} behind the system clock.
+          runbook_url: docs/operations/runbooks.md#holdfastretentionclocklag
+
+  - name: holdfast-saturation
+    rules:
+      - alert: HoldfastSocketsSaturated
+        expr: |
+          sum by (job, instance) (minca_host_sockets{job=~"holdfast.*"})
+            / sum by (job, instance) (minca_host_sockets_limit{job=~"holdfast.*"}) > 0.85
+          or
+          sum by (job, instance) (minca_host_worker_connections{job=~"holdfast.*"})
+            / sum by (job, instance) (minca_host_worker_connections_limit{job=~"holdfast.*"}) > 0.85
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A process is near its socket limit
+          description: "{{ $labels.instance }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its sockets."
+          runbook_url: docs/operations/runbooks.md#holdfastsocketssaturated
+
+      # Capacity limits only. Limits on a single client need no action.
+      - alert: HoldfastFrontEndSaturated
+        expr: |
+          sum by (job, instance, limit) (rate(minca_host_connection_limit_hits_total{job=~"holdfast.*", limit=~"sockets|http_connections|message_memory|signature_queue|pending_handshakes|waiting_handshakes"}[2m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A front-end is shedding load
+          description: "{{ $labels.instance }} of {{ $labels.job }} keeps reaching its {{ $labels.limit }} limit."
+          runbook_url: docs/operations/runbooks.md#holdfastfrontendsaturated
+
+      - alert: HoldfastCpuPoolSaturated
+        expr: |
+          rate(minca_host_cpu_pool_busy_seconds_total{job=~"holdfast.*"}[5m])
+            / minca_host_cpu_pool_threads{job=~"holdfast.*"} > 0.9
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A worker is short of CPU
+          description: The verification threads on {{ $labels.instance }} of {{ $labels.job }} are {{ $value | humanizePercentage }} busy.
+          runbook_url: docs/operations/runbooks.md#holdfastcpupoolsaturated
+
+      - alert: HoldfastDatabasePoolSaturated
+        expr: |
+          rate(minca_host_database_pool_wait_duration_seconds_sum{job=~"holdfast.*", pool="general"}[5m])
+            / rate(minca_host_database_pool_wait_duration_seconds_count{job=~"holdfast.*", pool="general"}[5m]) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Queries are waiting for database connections
+          description: Queries on {{ $labels.instance }} of {{ $labels.job }} wait {{ $value | humanizeDuration }} for a connection on average.
+          runbook_url: docs/operations/runbooks.md#holdfastdatabasepoolsaturated
+
+      - alert: HoldfastSpaceMemorySaturated
+        expr: |
+          max_over_time(minca_host_spaces_waiting_for_memory{job=~"holdfast.*"}[2m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A worker is short of memory for spaces
+          description: "{{ $value }} spaces on {{ $labels.instance }} of {{ $labels.job }} are waiting for memory."
+          runbook_url: docs/operations/runbooks.md#holdfastspacememorysaturated

@@ -1,0 +1,613 @@
+# Unit tests of the alerting rules: promtool test rules alerts.test.yaml
+#
+# Each test lists ALL firing alerts, so it also shows that no other alert fires.
+# Samples are a minute apart: `5x10` is eleven samples of 5, and `0+2x10` counts from 0 to 20.
+rule_files: [../holdfast/rules/alerts.yaml]
+evaluation_interval: 1m
+
+tests:
+  - name: an idle host
+    interval: 1m
+    input_series:
+      - &up {series: 'up{job="holdfast", instance="a"}', values: 1x480}
+      - &role {series: 'minca_host_build_info{job="holdfast", instance="a", role="all"}', values: 1x480}
+      - &shards {series: 'minca_host_shards_owned{job="holdfast", instance="a"}', values: 64x480}
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="none", result="admitted"}', values: 0x60}
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="host", result="unavailable"}', values: 0x60}
+      - {series: 'minca_host_write_ack_duration_seconds_count{job="holdfast", instance="a"}', values: 0x60}
+      - {series: 'minca_host_write_ack_duration_seconds_bucket{job="holdfast", instance="a", le="1"}', values: 0x60}
+      - {series: 'minca_host_commits_total{job="holdfast", instance="a", result="error"}', values: 0x60}
+      - {series: 'minca_host_bucket_operations_total{job="holdfast", instance="a", operation="put", result="error"}', values: 0x60}
+      - {series: 'minca_host_database_rollbacks_total{job="holdfast", instance="a"}', values: 0x60}
+      - {series: 'process_start_time_seconds{job="holdfast", instance="a"}', values: 0x60}
+    promql_expr_test:
+      - {expr: &firing 'sum without (alertstate) (ALERTS{alertstate="firing"})', eval_time: 30m, exp_samples: []}
+      - {expr: *firing, eval_time: 1h, exp_samples: []}
+
+  - name: a quiet host whose few requests all fail or are slow
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="host", result="unavailable"}', values: 0+0.25x60}
+      - {series: 'minca_host_write_ack_duration_seconds_count{job="holdfast", instance="a"}', values: 0+1x60}
+      - {series: 'minca_host_write_ack_duration_seconds_bucket{job="holdfast", instance="a", le="1"}', values: 0x60}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+      - {expr: *firing, eval_time: 1h, exp_samples: []}
+
+  - name: a busy, healthy host with misbehaving clients
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="none", result="admitted"}', values: 0+1000x120}
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="host", result="unavailable"}', values: 0+1x120}
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="client", result="unauthorized"}', values: 0+5000x120}
+      - {series: 'minca_host_write_ack_duration_seconds_count{job="holdfast", instance="a"}', values: 0+1000x120}
+      - {series: 'minca_host_write_ack_duration_seconds_bucket{job="holdfast", instance="a", le="1"}', values: 0+990x120}
+      - {series: 'minca_host_http_requests_total{job="holdfast", instance="a", route="host", code="200"}', values: 0+100x120}
+      - {series: 'minca_host_http_requests_total{job="holdfast", instance="a", route="host", code="429"}', values: 0+100x120}
+      - {series: 'minca_host_http_requests_total{job="holdfast", instance="a", route="host", code="503"}', values: 0+1x120}
+      - {series: 'minca_host_connection_limit_hits_total{job="holdfast", instance="a", limit="sockets_per_address"}', values: 0+100x120}
+      - {series: 'minca_host_commits_total{job="holdfast", instance="a", result="ok"}', values: 0+1000x120}
+      - {series: 'minca_host_commits_total{job="holdfast", instance="a", result="error"}', values: 0+1x120}
+      - {series: 'minca_host_database_operations_total{job="holdfast", instance="a", result="ok"}', values: 0+1000x120}
+      - {series: 'minca_host_database_operations_total{job="holdfast", instance="a", result="cancelled"}', values: 0+10x120}
+      - {series: 'minca_host_bucket_operations_total{job="holdfast", instance="a", operation="put", result="ok"}', values: 0+100x120}
+      - {series: 'minca_host_bucket_operations_total{job="holdfast", instance="a", operation="put", result="error"}', values: 0+1x120}
+      - {series: 'minca_host_backup_lag_seconds{job="holdfast", instance="a", operation="flush"}', values: 300x120}
+      - {series: 'minca_host_backup_lag_threshold_seconds{job="holdfast", instance="a", operation="flush"}', values: 660x120}
+      - {series: 'minca_host_backup_lag_seconds{job="holdfast", instance="a", operation="compaction"}', values: 43200x120}
+      - {series: 'minca_host_backup_lag_threshold_seconds{job="holdfast", instance="a", operation="compaction"}', values: 86400x120}
+      - {series: 'minca_host_scrubs_total{job="holdfast", instance="a", result="repaired"}', values: 0+1x120}
+      - {series: 'minca_host_scrub_oldest_age_seconds{job="holdfast", instance="a"}', values: 604800x120}
+      - {series: 'minca_host_retention_clock_lag_seconds{job="holdfast", instance="a"}', values: 60x120}
+      - {series: 'minca_host_sockets{job="holdfast", instance="a", state="open"}', values: 800x120}
+      - {series: 'minca_host_sockets_limit{job="holdfast", instance="a"}', values: 1000x120}
+      - {series: 'minca_host_cpu_pool_busy_seconds_total{job="holdfast", instance="a"}', values: 0+90x120}
+      - {series: 'minca_host_cpu_pool_threads{job="holdfast", instance="a"}', values: 2x120}
+      - {series: 'minca_host_database_pool_wait_duration_seconds_sum{job="holdfast", instance="a", pool="general"}', values: 0+10x120}
+      - {series: 'minca_host_database_pool_wait_duration_seconds_count{job="holdfast", instance="a", pool="general"}', values: 0+1000x120}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 2h, exp_samples: []}
+
+  - name: a rolling update
+    interval: 1m
+    input_series:
+      - {series: 'up{job="holdfast", instance="a"}', values: 1x30 0 1x20}
+      - {series: 'minca_host_build_info{job="holdfast", instance="a", role="front"}', values: 1x30 stale 1x20}
+      - {series: 'process_start_time_seconds{job="holdfast", instance="a"}', values: 0x30 stale 1860x20}
+      - {series: 'up{job="holdfast", instance="b"}', values: 1x32 0 stale}
+      - {series: 'minca_host_shards_owned{job="holdfast", instance="b"}', values: 64x32 stale}
+      - {series: 'up{job="holdfast", instance="c"}', values: _x33 0 1x20}
+      - {series: 'minca_host_shards_owned{job="holdfast", instance="c"}', values: _x34 0 64x20}
+      - {series: 'minca_host_shards_unowned{job="holdfast", instance="c"}', values: _x34 64 0x20}
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="none", result="admitted"}', values: 0+100x30 stale 2000+100x20}
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="host", result="unavailable"}', values: 0x30 stale 0 0 25x18}
+      - {series: 'minca_host_link_failures_total{job="holdfast", instance="a", reason="connect"}', values: 0x32 5 9x18}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 31m, exp_samples: []}
+      - {expr: *firing, eval_time: 33m, exp_samples: []}
+      - {expr: *firing, eval_time: 34m, exp_samples: []}
+      - {expr: *firing, eval_time: 35m, exp_samples: []}
+      - {expr: *firing, eval_time: 36m, exp_samples: []}
+      - {expr: *firing, eval_time: 37m, exp_samples: []}
+      - {expr: *firing, eval_time: 40m, exp_samples: []}
+      - {expr: *firing, eval_time: 50m, exp_samples: []}
+
+  - name: a one-minute database failover
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_database_operations_total{job="holdfast", instance="a", result="ok"}', values: 0+100x10 1000+100x20}
+      - {series: 'minca_host_database_operations_total{job="holdfast", instance="a", result="error"}', values: 0x10 500x20}
+      - {series: 'minca_host_commits_total{job="holdfast", instance="a", result="error"}', values: 0x10 500x20}
+      - {series: 'minca_host_job_failing_items{job="holdfast", instance="a", name="flush"}', values: 0x10 3 0x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 11m, exp_samples: []}
+      - {expr: *firing, eval_time: 12m, exp_samples: []}
+      - {expr: *firing, eval_time: 16m, exp_samples: []}
+
+  - name: a burst of failed handshakes is critical, and becomes a warning when it ends
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="none", result="admitted"}', values: 0+100x90}
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="host", result="unavailable"}', values: 0x60 50+50x9 500x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1h, exp_samples: []}
+      - expr: *firing
+        eval_time: 68m
+        exp_samples:
+          - {labels: '{alertname="HoldfastAvailabilityBudgetBurn", severity="critical", job="holdfast"}', value: 1}
+      - expr: *firing
+        eval_time: 76m
+        exp_samples:
+          - {labels: '{alertname="HoldfastAvailabilityBudgetBurn", severity="warning", job="holdfast"}', value: 1}
+
+  - name: 1% of handshakes fail
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="none", result="admitted"}', values: 0+990x360}
+      - {series: 'minca_host_handshakes_total{job="holdfast", instance="a", fault="host", result="unavailable"}', values: 0+10x360}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6h
+        exp_samples:
+          - {labels: '{alertname="HoldfastAvailabilityBudgetBurn", severity="warning", job="holdfast"}', value: 1}
+
+  - name: a burst of slow writes is critical, and becomes a warning when it ends
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_write_ack_duration_seconds_count{job="holdfast", instance="a"}', values: 0+100x90}
+      - {series: 'minca_host_write_ack_duration_seconds_bucket{job="holdfast", instance="a", le="1"}', values: 0+100x60 6000x14 6100+100x15}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1h, exp_samples: []}
+      - expr: *firing
+        eval_time: 74m
+        exp_samples:
+          - {labels: '{alertname="HoldfastWriteLatencyBudgetBurn", severity="critical", job="holdfast"}', value: 1}
+      - expr: *firing
+        eval_time: 81m
+        exp_samples:
+          - {labels: '{alertname="HoldfastWriteLatencyBudgetBurn", severity="warning", job="holdfast"}', value: 1}
+
+  - name: 10% of writes are slow, in Prometheus 3
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_write_ack_duration_seconds_count{job="holdfast", instance="a"}', values: 0+100x360}
+      - {series: 'minca_host_write_ack_duration_seconds_bucket{job="holdfast", instance="a", le="1.0"}', values: 0+90x360}
+      - {series: 'minca_host_write_ack_duration_seconds_bucket{job="holdfast", instance="a", le="10.0"}', values: 0+100x360}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6h
+        exp_samples:
+          - {labels: '{alertname="HoldfastWriteLatencyBudgetBurn", severity="warning", job="holdfast"}', value: 1}
+
+  - name: the hosting API fails
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_http_requests_total{job="holdfast", instance="a", route="host", code="200"}', values: 0+9x20}
+      - {series: 'minca_host_http_requests_total{job="holdfast", instance="a", route="host", code="503"}', values: 0+1x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="HoldfastHostingApiErrors", severity="warning", job="holdfast"}', value: 1}
+
+  - name: one of two installations is down
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'up{job="holdfast/other", instance="b"}', values: 0x20}
+      - {series: 'up{job="unrelated", instance="c"}', values: 0x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="HoldfastDown", severity="critical", job="holdfast/other"}', value: 1}
+
+  - name: all targets have disappeared
+    interval: 1m
+    input_series:
+      - {series: 'up{job="holdfast", instance="a"}', values: 1 stale}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="HoldfastDown", severity="critical"}', value: 1}
+
+  - name: one process is down
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'up{job="holdfast", instance="b"}', values: 0x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="HoldfastTargetDown", severity="warning", job="holdfast", instance="b"}', value: 1}
+
+  - name: a crash loop
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'process_start_time_seconds{job="holdfast", instance="a"}', values: 0x4 300x4 600x4 900x4 1200x4}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 19m, exp_samples: []}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="HoldfastRestarting", severity="warning", job="holdfast", instance="a"}', value: 1}
+
+  - name: only workers are left
+    interval: 1m
+    input_series:
+      - *up
+      - *shards
+      - {series: 'minca_host_build_info{job="holdfast", instance="a", role="worker"}', values: 1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 2m, exp_samples: []}
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="HoldfastNoFrontEnd", severity="critical", job="holdfast"}', value: 1}
+
+  - name: only front-ends are left, while another installation has workers
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'minca_host_build_info{job="holdfast", instance="a", role="front"}', values: 1x10}
+      - {series: 'minca_host_shards_owned{job="holdfast/other", instance="b"}', values: 64x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 2m, exp_samples: []}
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="HoldfastNoShardOwner", severity="critical", job="holdfast"}', value: 1}
+
+  - name: the workers have lost their leases
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - {series: 'minca_host_shards_owned{job="holdfast", instance="a"}', values: 0x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="HoldfastNoShardOwner", severity="critical", job="holdfast"}', value: 1}
+
+  - name: shards stay unowned
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_shards_unowned{job="holdfast", instance="a"}', values: 8x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="HoldfastShardsUnowned", severity="critical", job="holdfast"}', value: 1}
+
+  - name: the link is blocked
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_link_failures_total{job="holdfast", instance="a", reason="connect"}', values: 0+10x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="HoldfastWorkerUnreachable", severity="warning", job="holdfast", instance="a"}', value: 1}
+
+  - name: a job keeps failing
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_job_failing_items{job="holdfast", instance="a", name="flush"}', values: 1x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="HoldfastJobFailing", severity="warning", job="holdfast", name="flush"}', value: 1}
+
+  - name: a space stays stalled
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_stalled_spaces{job="holdfast", instance="a", dependency="refused"}', values: 1x60}
+      - {series: 'minca_host_stalled_spaces{job="holdfast", instance="a", dependency="missing"}', values: 1x30 0 1x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 59m, exp_samples: []}
+      - expr: *firing
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="HoldfastSpacesStalled", severity="warning", job="holdfast", dependency="refused"}', value: 1}
+
+  - name: database operations time out
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_database_operations_total{job="holdfast", instance="a", result="ok"}', values: 0+10x10}
+      - {series: 'minca_host_database_operations_total{job="holdfast", instance="a", result="cancelled"}', values: 0+10x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="HoldfastDatabaseErrors", severity="critical", job="holdfast", instance="a"}', value: 1}
+
+  - name: commits fail
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_commits_total{job="holdfast", instance="a", result="ok"}', values: 0+9x10}
+      - {series: 'minca_host_commits_total{job="holdfast", instance="a", result="error"}', values: 0+1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="HoldfastCommitsFailing", severity="critical", job="holdfast"}', value: 1}
+
+  - name: a rollback while running
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'process_start_time_seconds{job="holdfast", instance="a"}', values: 0x180}
+      - {series: 'minca_host_database_rollbacks_total{job="holdfast", instance="a"}', values: 0x90 1x90}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 90m, exp_samples: []}
+      - expr: *firing
+        eval_time: 91m
+        exp_samples:
+          - {labels: '{alertname="HoldfastDatabaseRollback", severity="critical", job="holdfast"}', value: 1}
+      - {expr: *firing, eval_time: 3h, exp_samples: []}
+
+  - name: a rollback before the first scrape
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'process_start_time_seconds{job="holdfast", instance="a"}', values: 0x90}
+      - {series: 'minca_host_database_rollbacks_total{job="holdfast", instance="a"}', values: 1x90}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="HoldfastDatabaseRollback", severity="critical", job="holdfast"}', value: 1}
+      - {expr: *firing, eval_time: 90m, exp_samples: []}
+
+  - name: scrubs find damage, at start-up and later
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'process_start_time_seconds{job="holdfast", instance="a"}', values: 0x480}
+      - {series: 'minca_host_scrubs_total{job="holdfast", instance="a", result="damaged"}', values: 1x420 2x60}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="HoldfastScrubFoundDamage", severity="critical", job="holdfast"}', value: 1}
+      - {expr: *firing, eval_time: 7h, exp_samples: []}
+      - expr: *firing
+        eval_time: 8h
+        exp_samples:
+          - {labels: '{alertname="HoldfastScrubFoundDamage", severity="critical", job="holdfast"}', value: 1}
+
+  - name: restores lose segments, at start-up and later
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'process_start_time_seconds{job="holdfast", instance="a"}', values: 0x480}
+      - {series: 'minca_host_segments_lost_total{job="holdfast", instance="a"}', values: 1x420 2x60}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="HoldfastSegmentsLost", severity="critical", job="holdfast"}', value: 1}
+      - {expr: *firing, eval_time: 7h, exp_samples: []}
+      - expr: *firing
+        eval_time: 8h
+        exp_samples:
+          - {labels: '{alertname="HoldfastSegmentsLost", severity="critical", job="holdfast"}', value: 1}
+
+  - name: versions are dropped, at start-up and later
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'process_start_time_seconds{job="holdfast", instance="a"}', values: 0x480}
+      - {series: 'minca_host_versions_dropped_total{job="holdfast", instance="a"}', values: 1x420 2x60}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="HoldfastVersionsDropped", severity="warning", job="holdfast"}', value: 1}
+      - {expr: *firing, eval_time: 7h, exp_samples: []}
+      - expr: *firing
+        eval_time: 8h
+        exp_samples:
+          - {labels: '{alertname="HoldfastVersionsDropped", severity="warning", job="holdfast"}', value: 1}
+
+  - name: the bucket refuses writes only
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_bucket_operations_total{job="holdfast", instance="a", operation="get", result="ok"}', values: 0+1000x20}
+      - {series: 'minca_host_bucket_operations_total{job="holdfast", instance="a", operation="put", result="error"}', values: 0+5x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="HoldfastBucketErrors", severity="warning", job="holdfast", operation="put"}', value: 1}
+
+  - name: backups fall behind
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_backup_lag_seconds{job="holdfast", instance="a", operation="flush"}', values: 0+60x30}
+      - {series: 'minca_host_backup_lag_threshold_seconds{job="holdfast", instance="a", operation="flush"}', values: 660x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 21m, exp_samples: []}
+      - expr: *firing
+        eval_time: 22m
+        exp_samples:
+          - {labels: '{alertname="HoldfastBackupLag", severity="critical", job="holdfast"}', value: 1}
+
+  - name: compaction falls behind
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_backup_lag_seconds{job="holdfast", instance="a", operation="compaction"}', values: 90000x60}
+      - {series: 'minca_host_backup_lag_threshold_seconds{job="holdfast", instance="a", operation="compaction"}', values: 86400x60}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 59m, exp_samples: []}
+      - expr: *firing
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="HoldfastCompactionLag", severity="warning", job="holdfast"}', value: 1}
+
+  - name: scrubs fall behind
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_scrub_oldest_age_seconds{job="holdfast", instance="a"}', values: 1300000x60}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 59m, exp_samples: []}
+      - expr: *firing
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="HoldfastScrubOverdue", severity="warning", job="holdfast"}', value: 1}
+
+  - name: the clock jumps forward
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_retention_clock_lag_seconds{job="holdfast", instance="a"}', values: 86400x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 29m, exp_samples: []}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="HoldfastRetentionClockLag", severity="warning", job="holdfast"}', value: 1}
+
+  - name: a front-end and a worker run out of sockets
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_sockets{job="holdfast", instance="a", state="open"}', values: 800x20}
+      - {series: 'minca_host_sockets{job="holdfast", instance="a", state="handshake"}', values: 100x20}
+      - {series: 'minca_host_sockets_limit{job="holdfast", instance="a"}', values: 1000x20}
+      - {series: 'minca_host_worker_connections{job="holdfast", instance="b"}', values: 900x20}
+      - {series: 'minca_host_worker_connections_limit{job="holdfast", instance="b"}', values: 1000x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="HoldfastSocketsSaturated", severity="warning", job="holdfast", instance="a"}', value: 1}
+          - {labels: '{alertname="HoldfastSocketsSaturated", severity="warning", job="holdfast", instance="b"}', value: 1}
+
+  - name: a front-end sheds load
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_connection_limit_hits_total{job="holdfast", instance="a", limit="message_memory"}', values: 0+5x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="HoldfastFrontEndSaturated", severity="warning", job="holdfast", instance="a", limit="message_memory"}', value: 1}
+
+  - name: verification uses every thread
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_cpu_pool_busy_seconds_total{job="holdfast", instance="a"}', values: 0+115x30}
+      - {series: 'minca_host_cpu_pool_threads{job="holdfast", instance="a"}', values: 2x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="HoldfastCpuPoolSaturated", severity="warning", job="holdfast", instance="a"}', value: 1}
+
+  - name: queries wait for connections
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_database_pool_wait_duration_seconds_sum{job="holdfast", instance="a", pool="general"}', values: 0+200x20}
+      - {series: 'minca_host_database_pool_wait_duration_seconds_count{job="holdfast", instance="a", pool="general"}', values: 0+1000x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="HoldfastDatabasePoolSaturated", severity="warning", job="holdfast", instance="a", pool="general"}', value: 1}
+
+  - name: spaces wait for memory intermittently
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_spaces_waiting_for_memory{job="holdfast", instance="a"}', values: 3 0 2 0 4 0 1 0 2 0 3}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="HoldfastSpaceMemorySaturated", severity="warning", job="holdfast", instance="a"}', value: 1}
