@@ -1,0 +1,9 @@
+// The generated files and their contents.
+
+import cluster from "./cluster.js";
+import overview from "./overview.js";
+
+export const dashboards = Object.entries({ overview, cluster }).map(([name, dashboard]) => ({
+  path: `../holdfast/dashboards/${name}.json`,
+  json: `${JSON.stringify(dashboard, null, 2)}\n`,
+}));

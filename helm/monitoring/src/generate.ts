@@ -1,0 +1,8 @@
+// Writes the dashboards into the chart.
+
+import { writeFileSync } from "node:fs";
+import { dashboards } from "./dashboards.js";
+
+for (const { path, json } of dashboards) {
+  writeFileSync(path, json);
+}
