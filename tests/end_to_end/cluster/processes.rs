@@ -1,5 +1,7 @@
 //! The tests. nextest runs tests in modules of this name one at a time.
 
+mod prometheus;
+
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
