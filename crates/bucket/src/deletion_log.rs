@@ -1,4 +1,4 @@
-//! Logs and counts deletions. `docs/deletion.md` lists the paths and their guards.
+//! Logs and counts deletions. `docs/operations/deletion.md` lists the paths and their guards.
 
 use instrumentation::Registry;
 use prometheus::IntCounterVec;

@@ -33,7 +33,7 @@ pub enum DataFolderError {
     /// The settings select the other kind of store.
     #[error(
         "the data folder was used with {used}, but the settings select {configured}: check `store.url`, \
-         `store.url-file` and `data`. To change stores on purpose, see \"Changing the database\" in docs/operations.md"
+         `store.url-file` and `data`. To change stores on purpose, see \"Changing the database\" in docs/operations/restore.md"
     )]
     OtherStore {
         /// Kind of store that the folder names.

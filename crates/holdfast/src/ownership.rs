@@ -31,7 +31,7 @@ pub enum Mismatch {
     #[error(
         "the bucket belongs to a {owner} database other than the configured {configured} one: check \
          `store.url`, `data` and the bucket settings. To replace that database on purpose, see \
-         \"Changing the database\" in docs/operations.md"
+         \"Changing the database\" in docs/operations/restore.md"
     )]
     OtherDatabase {
         /// Kind of store that the bucket names.
