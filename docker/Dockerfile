@@ -1,0 +1,62 @@
+# Build from the repository root: docker build -f docker/Dockerfile -t holdfast .
+
+# Must be a glibc image (2.34 or later) with a C compiler and CA certificates.
+ARG RUST_IMAGE=docker.io/library/rust:1.95.0-slim-bookworm
+
+# The workspace reduced to its manifests and empty libraries. Source changes do not alter the
+# result, so the dependency layer below stays cached.
+FROM ${RUST_IMAGE} AS skeleton
+WORKDIR /src
+COPY Cargo.toml Cargo.lock /skeleton/
+COPY crates crates
+# sed drops the [[bench]] and [[test]] tables, whose files Cargo would otherwise require.
+RUN set -e; for crate in crates/*; do \
+        mkdir -p "/skeleton/$crate/src"; \
+        touch "/skeleton/$crate/src/lib.rs"; \
+        sed '/^\[\[/,/^$/d' "$crate/Cargo.toml" >"/skeleton/$crate/Cargo.toml"; \
+        if [ -f "$crate/build.rs" ]; then echo 'fn main() {}' >"/skeleton/$crate/build.rs"; fi; \
+    done
+
+FROM ${RUST_IMAGE} AS dependencies
+WORKDIR /src
+# With an explicit --target, these flags skip procedural macros, which cannot be linked statically.
+ENV RUSTFLAGS="-C target-feature=+crt-static" \
+    CARGO_PROFILE_RELEASE_DEBUG=false \
+    CARGO_PROFILE_RELEASE_STRIP=symbols
+COPY --from=skeleton /skeleton ./
+# Cleaning is required: Cargo compares modification times and could reuse the empty libraries.
+RUN cargo build --release --locked --target host-tuple --package holdfast \
+    && cargo clean --release --locked --target host-tuple --workspace \
+    && rm -r crates
+
+FROM dependencies AS build
+COPY Cargo.toml Cargo.lock ./
+COPY migrations migrations
+COPY crates crates
+RUN cargo build --release --locked --target host-tuple --package holdfast --bin holdfast
+RUN install -D -t /rootfs/usr/local/bin target/*/release/holdfast \
+    && install -D -m 644 -t /rootfs/etc/ssl/certs /etc/ssl/certs/ca-certificates.crt \
+    && install -d -m 1777 /rootfs/tmp \
+    && mkdir /empty
+
+FROM scratch
+ARG VERSION=dev
+ARG REVISION=unknown
+LABEL org.opencontainers.image.title="Holdfast" \
+      org.opencontainers.image.description="A hosting server for Minca" \
+      org.opencontainers.image.licenses="MIT OR Apache-2.0" \
+      org.opencontainers.image.version="${VERSION}" \
+      org.opencontainers.image.revision="${REVISION}"
+COPY --from=build /rootfs /
+COPY --from=build --chown=65532:65532 /empty /data
+COPY LICENSE-* /usr/share/doc/holdfast/
+# The default data folder is relative to this one. Setting HOLDFAST_DATA instead would make
+# cluster processes, which need no disk, use a data folder too.
+WORKDIR /data
+ENV PATH=/usr/local/bin \
+    HOLDFAST_LISTEN=0.0.0.0:4440 \
+    HOLDFAST_METRICS_LISTEN=0.0.0.0:4441
+USER 65532:65532
+EXPOSE 4440 4441
+ENTRYPOINT ["holdfast"]
+CMD ["serve"]
