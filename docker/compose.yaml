@@ -33,7 +33,7 @@ x-server: &server
   stop_grace_period: 1m # The last worker to stop flushes to the bucket.
   healthcheck:
     <<: *healthcheck
-    test: [CMD, holdfast, ready]
+    test: [CMD, holdfast, health]
   depends_on:
     migrate: { condition: service_completed_successfully }
     bucket: { condition: service_completed_successfully }
