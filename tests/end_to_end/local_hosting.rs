@@ -36,17 +36,20 @@ async fn send(kit: &Kit, call: &str, rest: &str) -> HttpAnswer {
 
 #[test]
 fn hosting_defaults_to_free_only_on_an_unconfigured_local_host() {
-    for (flag, is_free) in [
+    for (flags, is_free) in [
         ("--listen=127.0.0.1:1", Some(true)),
         ("--listen=[::1]:1", Some(true)),
         ("--listen=0.0.0.0:1", None),
+        ("--listen=0.0.0.0:1 --hosting-local-only=true", Some(true)),
         ("--proxy-addresses=127.0.0.1", None),
+        ("--proxy-addresses=::1 --hosting-local-only=true", None),
         ("--hosting-enabled=false", None),
         ("--hosting-enabled=true", Some(false)),
         ("--hosting-free=false", Some(false)),
     ] {
-        let policy = config_of(&[flag]).hosting().unwrap();
-        assert_eq!(policy.map(|policy| policy.is_free), is_free, "{flag}");
+        let flags: Vec<&str> = flags.split(' ').collect();
+        let policy = config_of(&flags).hosting().unwrap();
+        assert_eq!(policy.map(|policy| policy.is_free), is_free, "{flags:?}");
     }
 }
 

@@ -83,7 +83,7 @@ impl Drop for AdminFiles {
 }
 
 /// The address at which this machine reaches a listener.
-pub(crate) fn local_address(bound: SocketAddr) -> SocketAddr {
+pub fn local_address(bound: SocketAddr) -> SocketAddr {
     let ip = match bound.ip() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),

@@ -115,6 +115,7 @@ fn hosting_notice(config: &Config, address: SocketAddr) -> String {
         "http"
     };
     if config.hosting.is_free_for_all() {
+        let address = holdfast::admin_access::local_address(address);
         format!("Hosting is free for apps on this machine. In the app, enter {scheme}://{address}")
     } else if config.hosting.enabled {
         format!("Hosting is on. In the app, enter the public https URL for {scheme}://{address}")

@@ -16,7 +16,8 @@ use super::units;
 #[serde(rename_all = "kebab-case")]
 pub struct HostingConfig {
     /// Serve the hosting API, through which accounts subscribe and have their spaces hosted
-    /// [default: true if `listen` is a loopback address and `proxy.addresses` is empty]
+    /// [default: true if `listen` is a loopback address or `hosting.local-only` is set, and
+    /// `proxy.addresses` is empty]
     #[arg(
         id = "hosting.enabled",
         long = "hosting-enabled",
@@ -76,6 +77,17 @@ pub struct HostingConfig {
         value_delimiter = ','
     )]
     pub accounts: Vec<String>,
+
+    /// Declare that only this machine can reach `listen`, as in a container whose port is published
+    /// on 127.0.0.1. Hosting then defaults to free for any account. This does not restrict access
+    #[arg(
+        id = "hosting.local-only",
+        long = "hosting-local-only",
+        value_name = "BOOL",
+        default_value = "false",
+        action = clap::ArgAction::Set
+    )]
+    pub local_only: bool,
 
     /// How long a subscription stays in service after its paid period ends
     #[arg(
@@ -156,7 +168,7 @@ impl HostingConfig {
         }
     }
 
-    /// Whether any account can subscribe without paying. Allowed on loopback only.
+    /// Whether any account can subscribe without paying. Allowed only on a local host.
     pub fn is_free_for_all(&self) -> bool {
         self.enabled && self.free && self.accounts.is_empty()
     }
@@ -218,7 +230,8 @@ impl Config {
 
     /// Whether the settings let other machines reach the host.
     fn is_reachable_remotely(&self) -> bool {
-        !self.listen.ip().to_canonical().is_loopback() || !self.proxy.addresses.is_empty()
+        let is_local = self.hosting.local_only || self.listen.ip().to_canonical().is_loopback();
+        !is_local || !self.proxy.addresses.is_empty()
     }
 }
 
