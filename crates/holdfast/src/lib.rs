@@ -15,6 +15,7 @@ pub mod database;
 pub mod doctor;
 pub mod explain;
 pub mod export;
+pub mod health;
 pub mod host_key;
 pub mod import;
 pub mod load;

@@ -51,6 +51,10 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             runtime.shutdown_background();
             Ok(ExitCode::from(u8::from(!is_healthy?)))
         }
+        Command::Health(args) => {
+            say(&runtime.block_on(holdfast::health::run(&args))?)?;
+            Ok(ExitCode::SUCCESS)
+        }
         Command::Carry(command) => runtime.block_on(carry_command(command, innermost)),
         Command::Admin(args) => {
             let config = settings(innermost)?.config;

@@ -74,6 +74,8 @@ pub(crate) enum Command {
     Try(try_out::TryArgs),
     /// Check the settings, host key, database, bucket, clock and limits
     Doctor(ConfigArgs),
+    /// Request a health endpoint and fail unless it reports success
+    Health(holdfast::health::HealthArgs),
     /// Inspect the configuration
     #[command(subcommand)]
     Config(ConfigCommand),
