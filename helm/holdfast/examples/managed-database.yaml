@@ -1,0 +1,51 @@
+# Amazon RDS, S3 through the service account's IAM role, and a network load balancer that passes
+# TLS through to the front-ends. docs/operations/postgres.md has notes on other database providers.
+image:
+  repository: 111122223333.dkr.ecr.eu-central-1.amazonaws.com/holdfast
+hostKey:
+  existingSecret: holdfast-host-key
+postgres:
+  # Holds the URL of the writer endpoint, and Amazon's global-bundle.pem as ca.crt.
+  existingSecret: holdfast-postgres
+  ca:
+    existingSecret: holdfast-postgres
+  maxConnections: 300
+serviceAccount:
+  annotations:
+    eks.amazonaws.com/role-arn: arn:aws:iam::111122223333:role/holdfast
+settings:
+  bucket:
+    url: s3://example/holdfast
+    region: eu-central-1
+  hosting:
+    name: Example Hosting
+  tracing:
+    otlp-endpoint: http://otel-collector.monitoring:4317
+    sample-ratio: 0.001
+tls:
+  existingSecret: holdfast-tls
+service:
+  type: LoadBalancer
+  port: 443
+  annotations:
+    service.beta.kubernetes.io/aws-load-balancer-type: external
+    service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing
+    service.beta.kubernetes.io/aws-load-balancer-nlb-target-type: ip
+    service.beta.kubernetes.io/aws-load-balancer-target-group-attributes: preserve_client_ip.enabled=true
+front:
+  autoscaling: {enabled: true, minReplicas: 3, maxReplicas: 6}
+  # A cloud load balancer needs longer to remove a target.
+  preStopSeconds: 60
+  terminationGracePeriodSeconds: 90
+  topologySpreadConstraints: &spread
+    - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
+    - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
+worker:
+  autoscaling: {enabled: true, minReplicas: 3, maxReplicas: 12}
+  topologySpreadConstraints: *spread
+serviceMonitor:
+  enabled: true
+prometheusRule:
+  enabled: true
+dashboards:
+  enabled: true

@@ -1,0 +1,68 @@
+{{/* Short enough for the longest suffix, "-worker-metrics". */}}
+{{- define "holdfast.fullname" -}}
+{{- $name := ternary .Release.Name (printf "%s-holdfast" .Release.Name) (contains "holdfast" .Release.Name) -}}
+{{- .Values.fullnameOverride | default $name | trunc 48 | trimSuffix "-" -}}
+{{- end }}
+
+{{- define "holdfast.selectorLabels" -}}
+app.kubernetes.io/name: holdfast
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "holdfast.labels" -}}
+{{ include "holdfast.selectorLabels" . }}
+app.kubernetes.io/version: {{ include "holdfast.tag" . | splitList "@" | first | trunc 63 | trimAll "-._" | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{- define "holdfast.tag" -}}
+{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end }}
+
+{{- define "holdfast.serviceAccountName" -}}
+{{ .Values.serviceAccount.name | default (ternary (include "holdfast.fullname" .) "default" .Values.serviceAccount.create) }}
+{{- end }}
+
+{{/* The Prometheus job label, which keeps the metrics and alerts of releases apart. */}}
+{{- define "holdfast.job" -}}
+holdfast/{{ .Release.Namespace }}/{{ .Release.Name }}
+{{- end }}
+
+{{/* Merges a list of nested settings, later ones winning, into a YAML map of "table.key" to text. */}}
+{{- define "holdfast.flatten" -}}
+{{- $flat := dict -}}
+{{- range . -}}
+  {{- range $name, $value := . -}}
+    {{- if kindIs "map" $value -}}
+      {{- range $key, $inner := $value }}{{ $_ := set $flat (printf "%s.%s" $name $key) $inner }}{{ end -}}
+    {{- else -}}
+      {{- $_ := set $flat $name $value -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- range $key, $value := $flat }}
+{{- if kindIs "slice" $value }}
+{{- with $value }}
+{{ $key }}: {{ join "," . | toJson }}
+{{- end }}
+{{- else if kindIs "string" $value }}
+{{ $key }}: {{ toJson $value }}
+{{- else if not (kindIs "invalid" $value) }}
+{{- /* Unlike toString, toJson prints large numbers without an exponent. */}}
+{{ $key }}: {{ toJson $value | quote }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The Postgres connections that the release may need during a rolling update (docs/operations/postgres.md). */}}
+{{- define "holdfast.connections" -}}
+{{- $total := dig "store" "connections" 12 .Values.settings -}}{{/* one command or hook */}}
+{{- range $role, $default := dict "front" 8 "worker" 12 -}}
+  {{- $values := get $.Values $role -}}
+  {{- $pods := ternary $values.autoscaling.maxReplicas $values.replicas $values.autoscaling.enabled -}}
+  {{- $settings := include "holdfast.flatten" (list $.Values.settings $values.settings) | fromYaml -}}
+  {{- $total = add $total (mul (add1 $pods) (get $settings "store.connections" | default $default)) -}}
+{{- end -}}
+{{- $total -}}
+{{- end }}

@@ -1,0 +1,162 @@
+{{/*
+The pod template of every workload. Takes a dict:
+  root       the chart's context
+  component  front, worker, migrate, maintenance or test
+  args       the arguments of `holdfast`
+
+Settings are environment variables rather than a ConfigMap, so that a change replaces the pods, a
+rollback restores the old values, and commands run by `kubectl exec` see them.
+*/}}
+{{- define "holdfast.pod" -}}
+{{- $root := .root -}}
+{{- $values := .root.Values -}}
+{{- $component := .component -}}
+{{- $isServer := has $component (list "front" "worker") -}}
+{{- $isMigration := eq $component "migrate" -}}
+{{- /* The test checks what a front-end can reach. Maintenance commands work like a worker. */ -}}
+{{- $role := ternary "front" "worker" (has $component (list "front" "test")) -}}
+{{- $own := get $values $role -}}
+
+{{- /* Files from Secrets: the variable that names each file, its Secret and its key. */ -}}
+{{- $files := dict
+      "HOLDFAST_STORE_URL_FILE" (list $values.postgres.existingSecret $values.postgres.key)
+      "PGSSLROOTCERT" (list $values.postgres.ca.existingSecret $values.postgres.ca.key) -}}
+{{- $settings := dict -}}
+{{- if not $isMigration -}}
+  {{- /* Workers get `listen` too: the hosting defaults depend on it and must match the front-ends'. */ -}}
+  {{- $fixed := dict
+        "role" $role
+        "listen" (printf "%s:4440" $values.listenAddress)
+        "metrics-listen" (printf "%s:4441" $values.listenAddress)
+        "admin-listen" (printf "%s:4442" (ternary $values.listenAddress "127.0.0.1" (and $values.admin.expose (eq $component "front")))) -}}
+  {{- if eq $component "worker" -}}
+    {{- $_ := set $fixed "link" (dict "listen" (printf "%s:4443" $values.listenAddress) "advertise" "$(POD_IP)") -}}
+  {{- end -}}
+  {{- $settings = include "holdfast.flatten" (list $values.settings $own.settings $fixed) | fromYaml -}}
+  {{- $_ := set $files "HOLDFAST_HOST_KEY" (list $values.hostKey.existingSecret $values.hostKey.key) -}}
+  {{- $_ := set $files "HOLDFAST_BUCKET_SECRET_FILE" (list $values.bucket.existingSecret $values.bucket.secretKey) -}}
+  {{- $_ := set $files "HOLDFAST_BUCKET_CA_FILE" (list $values.bucket.ca.existingSecret $values.bucket.ca.key) -}}
+  {{- if not (or (hasPrefix "gs://" $values.settings.bucket.url) (hasKey $settings "bucket.key-id")) -}}
+    {{- $_ := set $files "HOLDFAST_BUCKET_KEY_ID_FILE" (list $values.bucket.existingSecret $values.bucket.keyIdKey) -}}
+  {{- end -}}
+  {{- if eq $role "front" -}}
+    {{- $_ := set $files "HOLDFAST_TLS_CERTIFICATE_FILE" (list $values.tls.existingSecret "tls.crt") -}}
+    {{- $_ := set $files "HOLDFAST_TLS_KEY_FILE" (list $values.tls.existingSecret "tls.key") -}}
+  {{- end -}}
+{{- end -}}
+
+metadata:
+  labels:
+    {{- include "holdfast.selectorLabels" $root | nindent 4 }}
+    app.kubernetes.io/component: {{ $component }}
+    {{- with $values.podLabels }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- with $values.podAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  {{- /* The migration runs before the chart's own service account exists. */}}
+  {{- if not (and $isMigration $values.serviceAccount.create) }}
+  serviceAccountName: {{ include "holdfast.serviceAccountName" $root }}
+  {{- end }}
+  automountServiceAccountToken: false
+  enableServiceLinks: false
+  securityContext: {{- toYaml $values.podSecurityContext | nindent 4 }}
+  {{- range $field := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+  {{- with get $values $field }}
+  {{ $field }}: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- end }}
+  {{- if $isServer }}
+  terminationGracePeriodSeconds: {{ $own.terminationGracePeriodSeconds }}
+  {{- with $own.affinity }}
+  affinity: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with $own.topologySpreadConstraints }}
+  topologySpreadConstraints:
+    {{- range . }}
+    - {{- omit . "labelSelector" "matchLabelKeys" | toYaml | nindent 6 }}
+      matchLabelKeys: [pod-template-hash]
+      labelSelector:
+        matchLabels:
+          {{- include "holdfast.selectorLabels" $root | nindent 10 }}
+          app.kubernetes.io/component: {{ $component }}
+    {{- end }}
+  {{- end }}
+  {{- else }}
+  restartPolicy: Never
+  {{- end }}
+  containers:
+    - name: holdfast
+      image: {{ printf "%s:%s" $values.image.repository (include "holdfast.tag" $root) | quote }}
+      imagePullPolicy: {{ $values.image.pullPolicy }}
+      args: {{- toYaml .args | nindent 8 }}
+      env:
+        {{- if eq $component "worker" }}
+        - name: POD_IP
+          valueFrom: {fieldRef: {fieldPath: status.podIP}}
+        {{- end }}
+        {{- with $values.extraEnv }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- if $values.postgres.ca.existingSecret }}
+        - name: PGSSLMODE
+          value: verify-full
+        {{- end }}
+        {{- range $variable, $source := $files }}
+        {{- if first $source }}
+        - name: {{ $variable }}
+          value: /etc/holdfast/{{ include "holdfast.fileName" $variable }}
+        {{- end }}
+        {{- end }}
+        {{- range $key, $value := $settings }}
+        - name: HOLDFAST_{{ regexReplaceAll "[.-]" $key "_" | upper }}
+          value: {{ quote $value }}
+        {{- end }}
+      securityContext: {{- toYaml $values.securityContext | nindent 8 }}
+      resources: {{- toYaml (ternary $own.resources $values.jobResources $isServer) | nindent 8 }}
+      terminationMessagePolicy: FallbackToLogsOnError
+      volumeMounts:
+        - {name: secrets, mountPath: /etc/holdfast, readOnly: true}
+        {{- with $values.extraVolumeMounts }}{{ toYaml . | nindent 8 }}{{ end }}
+      {{- if $isServer }}
+      ports:
+        - {name: metrics, containerPort: 4441}
+        {{- if eq $role "worker" }}
+        - {name: link, containerPort: 4443}
+        {{- else }}
+        - {name: public, containerPort: 4440}
+        {{- if $values.admin.expose }}
+        - {name: admin, containerPort: 4442}
+        {{- end }}
+        {{- end }}
+      {{- /* No startup probe: /live answers while the process waits for Postgres or the bucket. */}}
+      livenessProbe:
+        httpGet: {path: /live, port: metrics}
+        timeoutSeconds: 5
+        failureThreshold: 6
+      readinessProbe:
+        httpGet: {path: /ready, port: metrics}
+        periodSeconds: 5
+        timeoutSeconds: 3
+      {{- with $own.preStopSeconds }}
+      lifecycle:
+        preStop: {sleep: {seconds: {{ . }}}}
+      {{- end }}
+      {{- end }}
+  volumes:
+    - name: secrets
+      projected:
+        defaultMode: 288 # 0440
+        sources:
+          {{- range $variable, $source := $files }}
+          {{- if first $source }}
+          - secret:
+              name: {{ first $source | quote }}
+              items: [{key: {{ last $source | quote }}, path: {{ include "holdfast.fileName" $variable }}}]
+          {{- end }}
+          {{- end }}
+    {{- with $values.extraVolumes }}{{ toYaml . | nindent 4 }}{{ end }}
+{{- end }}
+
+{{/* HOLDFAST_STORE_URL_FILE becomes store-url. */}}
+{{- define "holdfast.fileName" -}}
+{{ . | trimPrefix "HOLDFAST_" | trimSuffix "_FILE" | lower | replace "_" "-" }}
+{{- end }}

@@ -1,0 +1,21 @@
+{{- $name := include "holdfast.fullname" . -}}
+{{- $isTls := not (empty .Values.tls.existingSecret) -}}
+{{- $health := list "health" (printf "%s://%s:%d/health" (ternary "https" "http" $isTls) $name (int .Values.service.port)) -}}
+{{- /* The certificate is for the public name, not the Service's. */ -}}
+{{- if $isTls }}{{ $health = append $health "--insecure" }}{{ end -}}
+
+{{- /* doctor checks Postgres, the bucket, the host key and the link to every worker. */ -}}
+{{- range $test, $args := dict "doctor" (list "doctor") "service" $health }}
+{{- $pod := include "holdfast.pod" (dict "root" $ "component" "test" "args" $args) | fromYaml }}
+---
+apiVersion: v1
+kind: Pod
+metadata:
+  name: {{ $name }}-test-{{ $test }}
+  labels: {{- toYaml $pod.metadata.labels | nindent 4 }}
+  annotations:
+    helm.sh/hook: test
+    helm.sh/hook-delete-policy: before-hook-creation
+    {{- with $pod.metadata.annotations }}{{ toYaml . | nindent 4 }}{{ end }}
+spec: {{- toYaml $pod.spec | nindent 2 }}
+{{- end }}

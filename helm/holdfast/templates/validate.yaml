@@ -1,0 +1,94 @@
+{{- /* Checks that values.schema.json cannot express, or cannot explain. Renders nothing. */ -}}
+{{- $errors := list -}}
+{{- $settings := include "holdfast.flatten" (list .Values.settings) | fromYaml -}}
+
+{{- if not .Values.image.repository -}}
+  {{- $errors = append $errors "image.repository is required: build docker/Dockerfile and push it to your registry" -}}
+{{- end -}}
+{{- if not .Values.hostKey.existingSecret -}}
+  {{- $errors = append $errors "hostKey.existingSecret is required: name the Secret that holds the host key" -}}
+{{- end -}}
+{{- if not .Values.postgres.existingSecret -}}
+  {{- $errors = append $errors "postgres.existingSecret is required: name the Secret that holds the connection string" -}}
+{{- end -}}
+{{- if not (regexMatch "^(s3|gs|az)://[^/]" (get $settings "bucket.url")) -}}
+  {{- $errors = append $errors "settings.bucket.url is required: use s3://bucket/prefix, gs://bucket/prefix or az://container/prefix" -}}
+{{- end -}}
+{{- if and (hasPrefix "http://" (get $settings "bucket.endpoint")) (ne (get $settings "bucket.allow-http") "true") -}}
+  {{- $errors = append $errors "settings.bucket.endpoint is not encrypted: use https://, or set settings.bucket.allow-http" -}}
+{{- end -}}
+{{- if and (eq (get $settings "hosting.free") "true") (not (get $settings "hosting.accounts")) -}}
+  {{- $errors = append $errors "settings.hosting.free needs settings.hosting.accounts: list the accounts that may use the host" -}}
+{{- end -}}
+{{- if .Values.ingress.enabled -}}
+  {{- if not .Values.ingress.host -}}
+    {{- $errors = append $errors "ingress.host is required with ingress.enabled" -}}
+  {{- end -}}
+  {{- if not (get $settings "proxy.addresses") -}}
+    {{- $errors = append $errors "settings.proxy.addresses is required with ingress.enabled: list the ingress controller's address ranges, or all clients share one rate limit" -}}
+  {{- end -}}
+{{- end -}}
+{{- if and .Values.prometheusRule.enabled (not .Values.serviceMonitor.enabled) -}}
+  {{- $errors = append $errors "prometheusRule.enabled needs serviceMonitor.enabled, which sets the job label that the alerts select" -}}
+{{- end -}}
+{{- if and .Values.maintenance.command (not .Values.maintenance.enabled) -}}
+  {{- $errors = append $errors "maintenance.command needs maintenance.enabled, which stops the cluster" -}}
+{{- end -}}
+{{- if le (int .Values.front.terminationGracePeriodSeconds) (int .Values.front.preStopSeconds) -}}
+  {{- $errors = append $errors "front.terminationGracePeriodSeconds must exceed front.preStopSeconds, or sockets are not closed gracefully" -}}
+{{- end -}}
+{{- $connections := include "holdfast.connections" . | int -}}
+{{- if gt $connections (int .Values.postgres.maxConnections) -}}
+  {{- $errors = append $errors (printf "the pods may need %d Postgres connections during an upgrade, but postgres.maxConnections is %d: raise it together with max_connections, or lower the replicas or store.connections" $connections (int .Values.postgres.maxConnections)) -}}
+{{- end -}}
+
+{{- range $role := list "front" "worker" -}}
+  {{- $own := get $.Values $role -}}
+  {{- if $own.autoscaling.enabled -}}
+    {{- if gt (int $own.autoscaling.minReplicas) (int $own.autoscaling.maxReplicas) -}}
+      {{- $errors = append $errors (printf "%s.autoscaling.minReplicas exceeds maxReplicas" $role) -}}
+    {{- end -}}
+    {{- if not (or (dig "requests" "cpu" "" $own.resources) (dig "limits" "cpu" "" $own.resources)) -}}
+      {{- $errors = append $errors (printf "%s.autoscaling needs %s.resources.requests.cpu" $role $role) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- range $key, $_ := include "holdfast.flatten" (list $own.settings) | fromYaml -}}
+    {{- if regexMatch "^(hosting\\.|bucket\\.url$)" $key -}}
+      {{- $errors = append $errors (printf "%s.settings.%s must be the same for both roles: move it to settings" $role $key) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{- $managed := dict
+      "^(role|data|bucket\\.folder|link\\.advertise)$" "remove it"
+      "^(metrics-|link\\.)?listen$" "use listenAddress"
+      "^admin-listen$" "use admin.expose"
+      "^host-key$" "use hostKey.existingSecret"
+      "^store\\.url(-file)?$" "use postgres.existingSecret"
+      "^bucket\\.(secret|secret-file|key-id-file)$" "use bucket.existingSecret"
+      "^bucket\\.ca-file$" "use bucket.ca.existingSecret"
+      "^tls\\.(certificate|key)-file$" "use tls.existingSecret" -}}
+{{- range $key, $_ := include "holdfast.flatten" (list .Values.settings .Values.front.settings .Values.worker.settings) | fromYaml -}}
+  {{- range $pattern, $remedy := $managed -}}
+    {{- if regexMatch $pattern $key -}}
+      {{- $errors = append $errors (printf "the chart manages the setting %s: %s" $key $remedy) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{- /* A pod would wait for a missing Secret until Helm times out. Offline, lookup returns no list. */ -}}
+{{- $secrets := lookup "v1" "Secret" .Release.Namespace "" -}}
+{{- if hasKey $secrets "items" -}}
+  {{- $data := dict -}}
+  {{- range $secrets.items }}{{ $_ := set $data .metadata.name (.data | default dict) }}{{ end -}}
+  {{- range $name, $source := dict "hostKey" .Values.hostKey "postgres" .Values.postgres "postgres.ca" .Values.postgres.ca "bucket" .Values.bucket "bucket.ca" .Values.bucket.ca -}}
+    {{- $key := $source.key | default $source.secretKey -}}
+    {{- if and $source.existingSecret (not (dig $source.existingSecret $key "" $data)) -}}
+      {{- $errors = append $errors (printf "%s.existingSecret: namespace %s has no Secret %q with the key %q" $name $.Release.Namespace $source.existingSecret $key) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{- with $errors -}}
+  {{- fail (printf "invalid values (see docs/operations/kubernetes.md):\n- %s" (join "\n- " .)) -}}
+{{- end -}}

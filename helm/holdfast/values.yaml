@@ -1,0 +1,214 @@
+# Instructions: docs/operations/kubernetes.md. Complete examples: examples/.
+# The chart creates no Secrets. Changes to a mounted Secret apply without a restart.
+
+image:
+  # Required, without a tag. Build it from docker/Dockerfile and push it to your registry.
+  repository: ""
+  # Defaults to the chart's appVersion. May end in @sha256:...
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+hostKey:
+  # Required. The host's identity: never replace it, and keep a copy outside the cluster.
+  existingSecret: ""
+  key: host.key
+
+postgres:
+  # Required. Holds a libpq connection string.
+  existingSecret: ""
+  key: uri
+  # A CA bundle. Makes sslmode=verify-full the default; the connection string can override it.
+  ca:
+    existingSecret: ""
+    key: ca.crt
+  # Connections that Postgres allows this release. Installation fails if the pods could need more.
+  maxConnections: 97
+
+bucket:
+  # Static credentials. Leave empty to use the service account's cloud identity.
+  existingSecret: ""
+  # The S3 access key id or the Azure account. Unused for gs:// or if settings.bucket.key-id is set.
+  keyIdKey: key-id
+  # The S3 secret key, the Azure access key or the Google service account's JSON key.
+  secretKey: secret
+  # A CA bundle to trust in addition to the public ones.
+  ca:
+    existingSecret: ""
+    key: ca.crt
+
+# Server settings, nested as in the TOML file (docs/reference/settings.md). A change replaces the pods.
+settings:
+  bucket:
+    # Required: s3://bucket/prefix, gs://bucket/prefix or az://container/prefix.
+    url: ""
+  hosting:
+    enabled: true
+  log:
+    format: json
+  # proxy:
+  #   addresses: [10.42.0.0/16]  # the ingress controller's pods; required with ingress.enabled
+  # tracing:
+  #   otlp-endpoint: http://otel-collector.monitoring:4317
+
+# TLS on the front-ends' public port, from a kubernetes.io/tls Secret.
+tls:
+  existingSecret: ""
+
+# "[::]" accepts IPv4 and IPv6. Use 0.0.0.0 on nodes booted with ipv6.disable=1.
+listenAddress: "[::]"
+
+front:
+  # Ignored with autoscaling.
+  replicas: 2
+  autoscaling:
+    enabled: false
+    minReplicas: 2
+    maxReplicas: 4
+    targetCPUUtilizationPercentage: 70
+    # Removing a pod makes its devices reconnect, so scale down slowly.
+    behavior: &behavior
+      scaleDown:
+        stabilizationWindowSeconds: 600
+        policies: [{type: Pods, value: 1, periodSeconds: 120}]
+  # Overrides `settings` for this role.
+  settings: {}
+  # Caches and connection limits are sized from the memory limit. Allow at least 256Mi.
+  resources:
+    requests: {cpu: 250m, memory: 512Mi}
+    limits: {memory: 512Mi}
+  # Time for load balancers to stop sending new connections before SIGTERM.
+  preStopSeconds: 10
+  # Covers preStopSeconds and closing the sockets.
+  terminationGracePeriodSeconds: 45
+  podDisruptionBudget:
+    enabled: true
+    maxUnavailable: 1
+  # The chart adds the label selector. List zones only if all nodes have that label.
+  topologySpreadConstraints: &spread
+    - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
+  affinity: {}
+
+worker:
+  replicas: 2
+  autoscaling:
+    enabled: false
+    minReplicas: 2
+    maxReplicas: 4
+    targetCPUUtilizationPercentage: 70
+    behavior: *behavior
+  settings: {}
+  resources:
+    requests: {cpu: 500m, memory: 1Gi}
+    limits: {memory: 1Gi}
+  # A worker hands its shards over at once, but the last one first flushes them to the bucket.
+  terminationGracePeriodSeconds: 120
+  podDisruptionBudget:
+    enabled: true
+    maxUnavailable: 1
+  topologySpreadConstraints: *spread
+  affinity: {}
+
+# Runs `holdfast migrate` before each install and upgrade.
+migration:
+  # Fixed by the first migration, which defaults to 64. Plan for at least four per worker.
+  shards: null
+  # How long to wait for Postgres. Keep it below Helm's --timeout.
+  wait: 3m
+
+# For commands that need a stopped cluster.
+maintenance:
+  # Removes the front-ends and workers.
+  enabled: false
+  # Then migrates and runs this command once, such as [restore] or [verify, --repair].
+  command: []
+
+# Resources of the migration, maintenance and test pods.
+jobResources:
+  requests: {cpu: 100m, memory: 256Mi}
+  limits: {memory: 1Gi}
+
+service:
+  type: ClusterIP
+  port: 4440
+  annotations: {}
+  # For NodePort and LoadBalancer. Local preserves client addresses, which rate limits depend on.
+  externalTrafficPolicy: Local
+
+ingress:
+  enabled: false
+  className: ""
+  host: ""
+  # Devices require TLS. Leave empty if the controller or load balancer has the certificate.
+  tlsSecret: ""
+  # The server pings WebSockets every 20 s, so idle timeouts must be at least 60 s.
+  annotations:
+    nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"
+    nginx.ingress.kubernetes.io/proxy-send-timeout: "3600"
+    haproxy.org/timeout-tunnel: 1h
+
+admin:
+  # Serves the admin API (plain HTTP with a bearer token) through a ClusterIP Service.
+  # `kubectl exec` and `kubectl port-forward` work without this.
+  expose: false
+
+# Restricts incoming traffic. Only front-ends and the test pod can reach workers.
+networkPolicy:
+  enabled: true
+  # Lists of NetworkPolicy peers. An empty list allows every source.
+  publicFrom: []
+  metricsFrom: [{namespaceSelector: {}}]
+  adminFrom: [{podSelector: {}}]
+
+# Needs the Prometheus Operator. The labels must match your Prometheus' selectors.
+serviceMonitor:
+  enabled: false
+  labels: {}
+  interval: 15s
+prometheusRule:
+  enabled: false
+  labels: {}
+  # Added to every alert.
+  alertLabels: {}
+  # Names of alerts to omit.
+  disabled: []
+  # Where you publish docs/operations/runbooks.md.
+  runbookUrl: ""
+
+# ConfigMaps for Grafana's dashboard sidecar. One release per Grafana is enough.
+dashboards:
+  enabled: false
+  labels:
+    grafana_dashboard: "1"
+  annotations: {}
+
+serviceAccount:
+  create: true
+  # Defaults to the release's full name.
+  name: ""
+  # For example eks.amazonaws.com/role-arn or iam.gke.io/gcp-service-account.
+  annotations: {}
+
+# The following apply to all pods.
+podLabels: {}
+podAnnotations: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  # Secrets are mounted with mode 0440 and this group.
+  fsGroup: 65532
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+# The migration gets these too, so the Secrets and ConfigMaps they name must exist before installation.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+fullnameOverride: ""
