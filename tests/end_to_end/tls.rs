@@ -74,7 +74,7 @@ fn member(folder: &Path, arguments: &str) -> String {
 fn records_and_a_file_larger_than_all_buffers_sync_over_tls() {
     let secret = Secret::new(&self_signed());
     let host = secret.serve("--log-format=json");
-    assert!(host.url.to_string().starts_with("wss://"));
+    assert!(host.url.address().starts_with("wss://"));
     let member = |arguments: &str| member(secret.0.path(), arguments);
     let content: Vec<u8> = (0..3 << 20).flat_map(u32::to_le_bytes).collect();
     std::fs::write(secret.path("film"), &content).unwrap();
