@@ -420,3 +420,29 @@ async fn what_neither_has_whole_is_said_and_nothing_around_it_is_touched() {
     let damaged = view.differences.iter().find(|it| it.kind == "damaged");
     assert_eq!(damaged.unwrap().reason, Some("body-mismatch"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repairing_a_lost_bucket_backs_up_subscriptions_too() {
+    let mut kit = Kit::start().await;
+    let folder = tempfile::tempdir().unwrap();
+    let device = folder.path().join("device");
+    let url = format!("http://{}", kit.host().listening());
+    for command in [&["init"][..], &["found", "Notes"], &["host", "use", &url]] {
+        crate::carried::member(&device, command).await;
+    }
+    kit.stop().await;
+    let config = kit.config();
+    assert!(verify(&config, &[]).await.is_good());
+
+    std::fs::remove_dir_all(kit.bucket()).unwrap();
+    assert_eq!(verify(&config, &[]).await.missing_subscription_backups, 1);
+    let repaired = verify(&config, &["--repair"]).await;
+    assert_eq!(repaired.repaired_subscription_backups, 1);
+    assert!(verify(&config, &[]).await.is_good());
+
+    for suffix in ["", "-wal", "-shm"] {
+        let _ = std::fs::remove_file(config.data.join(format!("holdfast.sqlite{suffix}")));
+    }
+    let restored = holdfast::restore::run(&config, false).await.unwrap();
+    assert_eq!(restored.subscriptions, 1);
+}

@@ -1,6 +1,7 @@
 //! `holdfast verify`: checks that stored data is intact and backed up.
 
 mod report;
+mod subscriptions;
 
 use std::collections::HashSet;
 use std::io::Write;
@@ -158,6 +159,8 @@ impl Verifier<'_> {
                 break;
             }
         }
+        let (config, database, report) = (self.config, self.database, &mut self.report);
+        subscriptions::verify(config, database, &self.bucket, self.repairs, report).await?;
         Ok(self.report)
     }
 

@@ -35,6 +35,10 @@ pub struct Report {
     pub pending_restores: u64,
     /// Spaces that the bucket lists as held and the database doesn't know.
     pub unknown_spaces: u64,
+    /// Subscriptions whose backup in the bucket is missing, outdated or damaged.
+    pub missing_subscription_backups: u64,
+    /// Such backups that `--repair` rewrote.
+    pub repaired_subscription_backups: u64,
     /// Whether the database is older than the bucket.
     pub rolled_back: bool,
     /// Whether `--repair` began a recovery from such a rollback.
@@ -99,6 +103,7 @@ impl Report {
         };
         !self.rolled_back
             && self.unknown_spaces == 0
+            && self.missing_subscription_backups == 0
             && self.inconsistent_spaces.iter().all(is_mended)
     }
 
@@ -188,6 +193,17 @@ impl Report {
                 text,
                 "The bucket lists {spaces} missing from the database. Run `holdfast restore`."
             )?;
+        }
+        if self.missing_subscription_backups > 0 {
+            let subscriptions = count(self.missing_subscription_backups, "subscription");
+            writeln!(
+                text,
+                "The bucket has no valid backup of {subscriptions}. Run `holdfast verify --repair`."
+            )?;
+        }
+        if self.repaired_subscription_backups > 0 {
+            let subscriptions = count(self.repaired_subscription_backups, "subscription");
+            writeln!(text, "Rewrote the backup of {subscriptions}.")?;
         }
         if self.orphaned_segments > 0 {
             let segments = count(self.orphaned_segments, "orphaned segment");
