@@ -226,6 +226,8 @@ impl Engine {
     /// Tells senders what of theirs is taken in now (05 §4 `stored`).
     fn acknowledge(&mut self, stored: &[Candidate], now: Millis) {
         let mut by_peer: BTreeMap<PeerId, Vec<ContentId>> = BTreeMap::new();
+        // One sample per message, so that a bulk upload does not outweigh everyone's live writes.
+        let mut sampled = HashSet::new();
         let heard = stored.iter().filter(|it| it.peer != PeerId::BUCKET);
         for candidate in heard {
             if self.may_hear_of(candidate) {
@@ -234,7 +236,9 @@ impl Engine {
                     .or_default()
                     .push(candidate.id());
             }
-            self.count(Count::Acknowledged(now.saturating_sub(candidate.received)));
+            if sampled.insert(candidate.take) {
+                self.count(Count::Acknowledged(now.saturating_sub(candidate.received)));
+            }
         }
         for (peer, ids) in by_peer {
             for ids in ids.chunks(STORED_IDS) {

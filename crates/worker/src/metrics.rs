@@ -125,7 +125,8 @@ impl WorkerMetrics {
         Ok(WorkerMetrics {
             ack_duration: registry.latency(
                 "minca_host_write_ack_duration_seconds",
-                "Time from receiving a version to acknowledging it, in whole milliseconds.",
+                "Time from receiving a write to acknowledging it, in whole milliseconds. Versions that \
+                 share a message and a commit are one write.",
             )?,
             versions: registry.counters(
                 "minca_host_versions_total",
