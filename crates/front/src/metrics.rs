@@ -47,6 +47,7 @@ const LIMITS: &[&str] = &[
     "pending_handshakes",
     "waiting_handshakes",
     "sockets_per_address",
+    "message_memory_per_address",
     "pending_handshakes_per_address",
     "connection_rate_per_address",
     "http_connections_per_address",

@@ -144,9 +144,13 @@ impl MemoryBudget {
             .and_then(AddressUsage::eviction_candidate);
         if let Some((connection, mailbox)) = victim {
             inner.evicting = Some(connection);
+            let limit = match inner.total >= self.limit {
+                true => "message_memory",
+                false => "message_memory_per_address",
+            };
             drop(inner);
             mailbox.close(CloseCommand::Drop);
-            self.metrics.record_limit("message_memory");
+            self.metrics.record_limit(limit);
         }
     }
 }

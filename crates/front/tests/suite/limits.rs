@@ -260,7 +260,7 @@ async fn memory_pressure_evicts_the_oldest_incomplete_message() {
     assert_eq!(host.worker.next_closed().await, oldest);
     second.send(FIN, b"").await;
     assert_eq!(host.worker.message().await.len(), 2 << 20);
-    eventually_eq!(host.limited("message_memory"), 1);
+    eventually_eq!(host.limited("message_memory_per_address"), 1);
 }
 
 #[tokio::test]
