@@ -85,17 +85,22 @@ impl From<Frame<ToFront>> for pb::ToFront {
         use pb::to_front::Kind;
         let (id, remaining) = (*frame.message.id_mut(), frame.remaining as u64);
         let fragment = |data| pb::Fragment { data, remaining };
+        let close = |code: u16, limited| pb::Close {
+            code: code.into(),
+            limited,
+        };
         let kind = Some(match frame.message {
             ToFront::ReadPolicy { policy, .. } => Kind::ReadPolicy(policy.into()),
             ToFront::Admitted { .. } => Kind::Admitted(pb::Empty {}),
-            ToFront::Refused { code, .. } => Kind::Refused(pb::Close { code: code.into() }),
-            ToFront::Limited { .. } => Kind::Limited(pb::Empty {}),
+            ToFront::Refused { code, .. } => Kind::Refused(close(code, false)),
+            // A front-end that ignores the flag still closes with "try again later".
+            ToFront::Limited { .. } => Kind::Refused(close(1013, true)),
             ToFront::NotOwner { .. } => Kind::NotOwner(pb::Empty {}),
             ToFront::Send { bytes, .. } => Kind::Send(fragment(bytes)),
             ToFront::SendPriority { bytes, .. } => Kind::SendPriority(fragment(bytes)),
             ToFront::Credit { bytes, .. } => Kind::Credit(pb::Credit { bytes }),
             ToFront::Throttled { is_throttled, .. } => Kind::Throttled(is_throttled),
-            ToFront::Close { code, .. } => Kind::Close(pb::Close { code: code.into() }),
+            ToFront::Close { code, .. } => Kind::Close(close(code, false)),
         });
         Self { id, kind }
     }
@@ -112,11 +117,11 @@ impl pb::ToFront {
                 policy: policy.into(),
             },
             Kind::Admitted(_) => ToFront::Admitted { connection },
+            Kind::Refused(close) if close.limited => ToFront::Limited { connection },
             Kind::Refused(close) => ToFront::Refused {
                 connection,
                 code: close.code.try_into().ok()?,
             },
-            Kind::Limited(_) => ToFront::Limited { connection },
             Kind::NotOwner(_) => ToFront::NotOwner { connection },
             Kind::Send(fragment) => ToFront::Send {
                 connection,
@@ -227,7 +232,7 @@ mod tests {
         check(policy(ReadPolicy::Private { read_key: peer }), 0, &[b"\x12\x3b\x1a\x39", did], read);
         check(ToFront::Admitted { connection }, 0, &[b"\x1a\x00"], read);
         check(ToFront::Refused { connection, code: 1013 }, 0, &[b"\x22\x03\x08\xf5\x07"], read);
-        check(ToFront::Limited { connection }, 0, &[b"\x5a\x00"], read);
+        check(ToFront::Limited { connection }, 0, &[b"\x22\x05\x08\xf5\x07\x10\x01"], read);
         check(ToFront::NotOwner { connection }, 0, &[b"\x2a\x00"], read);
         check(ToFront::Send { connection, bytes: hi() }, 0, &[b"\x32\x04\x0a\x02hi"], read);
         check(ToFront::SendPriority { connection, bytes: hi() }, 5, &[b"\x3a\x06\x0a\x02hi\x10\x05"], read);
