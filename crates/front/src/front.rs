@@ -3,7 +3,7 @@
 use crate::config::{FrontConfig, HostIdentity};
 use crate::connection;
 use crate::http::listener::Rejector;
-use crate::http::server::{routes, serve_http};
+use crate::http::server::{Accepted, routes, serve_http};
 use crate::http::tls::Tls;
 use crate::limits::address::AddressKey;
 use crate::metrics::FrontMetrics;
@@ -157,16 +157,20 @@ async fn accept<L>(
             continue;
         };
         let (shared, router) = (Arc::clone(&shared), router.clone());
+        let accepted = Accepted {
+            from,
+            predates_shutdown: shared.phase() == Phase::Serving,
+        };
         let permits = (permit, address_permit);
         match tls.clone() {
-            None => connections.spawn(serve(io, from, permits, shared, router)),
+            None => connections.spawn(serve(io, accepted, permits, shared, router)),
             Some(tls) => connections.spawn(async move {
                 let stream = tokio::select! {
                     stream = tls.accept(io, &shared) => stream,
                     () = shared.shutdown_grace_elapsed() => None,
                 };
                 if let Some(stream) = stream {
-                    serve(stream, from, permits, shared, router).await;
+                    serve(stream, accepted, permits, shared, router).await;
                 }
             }),
         };
@@ -174,12 +178,12 @@ async fn accept<L>(
 }
 
 /// Serves a connection as HTTP, holding `permits`, and then as a WebSocket if it upgrades.
-async fn serve<S, P>(io: S, from: SocketAddr, permits: P, shared: Arc<Shared>, router: Router)
+async fn serve<S, P>(io: S, accepted: Accepted, permits: P, shared: Arc<Shared>, router: Router)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     // Boxed, so that the HTTP state is freed after the upgrade.
-    let serving = Box::pin(serve_http(io, from, Arc::clone(&shared), router));
+    let serving = Box::pin(serve_http(io, accepted, Arc::clone(&shared), router));
     let upgrade = tokio::select! {
         upgrade = serving => upgrade,
         () = shared.reached(Phase::Stopped) => None,

@@ -65,12 +65,18 @@ struct Outcome {
     upgraded: Option<(SocketPermit, String)>,
 }
 
+/// Facts about a connection when it was accepted, before any TLS handshake.
+#[derive(Clone, Copy)]
+pub(crate) struct Accepted {
+    pub(crate) from: SocketAddr,
+    /// Whether shutdown had not begun, so that the connection may still upgrade.
+    pub(crate) predates_shutdown: bool,
+}
+
 struct Connection {
     shared: Arc<Shared>,
     router: Router,
-    from: SocketAddr,
-    /// Whether the connection was accepted before shutdown began, and so may still upgrade.
-    predates_shutdown: bool,
+    accepted: Accepted,
     outcome: Mutex<Outcome>,
 }
 
@@ -115,7 +121,7 @@ async fn upgrade_required() -> Response<Body> {
 /// Serves requests until the connection ends or is upgraded.
 pub(crate) async fn serve_http<S>(
     io: S,
-    from: SocketAddr,
+    accepted: Accepted,
     shared: Arc<Shared>,
     router: Router,
 ) -> Option<Upgrade<S>>
@@ -126,8 +132,7 @@ where
     let connection = Arc::new(Connection {
         shared: Arc::clone(&shared),
         router,
-        from,
-        predates_shutdown: shared.phase() == Phase::Serving,
+        accepted,
         outcome: Mutex::default(),
     });
     let service = service_fn({
@@ -204,7 +209,7 @@ where
 impl Connection {
     /// Resolved per request, because a proxy reuses one connection for many clients.
     fn client_address(&self, headers: &HeaderMap) -> AddressKey {
-        let (peer, proxy) = (self.from.ip(), self.shared.trusted_proxy.as_ref());
+        let (peer, proxy) = (self.accepted.from.ip(), self.shared.trusted_proxy.as_ref());
         AddressKey::of(proxy.map_or(peer, |proxy| proxy.client_address(peer, headers)))
     }
 
@@ -220,7 +225,7 @@ impl Connection {
             return self.json_rejection(Rejection::Full, body);
         }
         // Direct clients were counted when their connection was accepted.
-        let is_proxied = address != AddressKey::of(self.from.ip());
+        let is_proxied = address != AddressKey::of(self.accepted.from.ip());
         let max = shared.limits.http_connections_per_address;
         let permit = is_proxied.then(|| shared.http_per_address.try_acquire(address, max));
         if matches!(permit, Some(None)) {
@@ -270,7 +275,7 @@ impl Connection {
                 shared.metrics.record_limit(limit);
             }
         }
-        if !self.predates_shutdown || full.iter().any(|(_, is_full)| *is_full) {
+        if !self.accepted.predates_shutdown || full.iter().any(|(_, is_full)| *is_full) {
             return self.reject_upgrade(Rejection::Full);
         }
         let address = self.client_address(&request.headers);
@@ -294,7 +299,7 @@ impl Connection {
 
     fn reject_upgrade(&self, rejection: Rejection) -> Response<Body> {
         self.shared.metrics.record_handshake(match rejection {
-            Rejection::Full if !self.predates_shutdown => HandshakeResult::SHUTDOWN,
+            Rejection::Full if !self.accepted.predates_shutdown => HandshakeResult::SHUTDOWN,
             Rejection::Full => HandshakeResult::OVERLOADED,
             Rejection::Address => HandshakeResult::LIMITED,
         });

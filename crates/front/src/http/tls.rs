@@ -23,6 +23,9 @@ use crate::shared::Shared;
 /// Files are polled, because Kubernetes and certbot replace them by swapping symbolic links.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Encrypted bytes buffered per connection: one full record.
+const MAX_UNSENT: usize = 16 << 10;
+
 /// Why a certificate cannot be used. Never quotes a file's contents.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
@@ -51,6 +54,9 @@ pub struct Tls {
 }
 
 impl Tls {
+    /// Estimated memory of a busy connection: one record each being sent, received and decrypted.
+    pub const CONNECTION_BYTES: u64 = 50_000;
+
     /// Loads a PEM certificate chain and its key. A running front-end checks both for changes every 5 s.
     ///
     /// # Errors
@@ -77,7 +83,8 @@ impl Tls {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let handshake = TlsAcceptor::from(Arc::clone(&self.config)).accept(io);
+        let handshake = TlsAcceptor::from(Arc::clone(&self.config))
+            .accept_with(io, |session| session.set_buffer_limit(Some(MAX_UNSENT)));
         let error = match timeout(shared.timeouts.headers, Box::pin(handshake)).await {
             Ok(Ok(stream)) => return Some(Box::new(stream)),
             Ok(Err(error)) => error,

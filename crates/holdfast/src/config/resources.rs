@@ -184,7 +184,14 @@ fn budgets(config: &Config) -> impl Iterator<Item = (&'static Budget, u64)> + us
         Role::Front => it.front_bytes + it.link_bytes,
         Role::Worker => it.worker_bytes + it.link_bytes,
     };
-    let all = BUDGETS.iter().map(move |it| (it, unit_bytes(it)));
+    let has_tls = role.has_front() && config.tls.is_enabled();
+    let tls_bytes = move |it: &Budget| match it.key {
+        "limits.sockets" | "limits.http-connections" if has_tls => front::Tls::CONNECTION_BYTES,
+        _ => 0,
+    };
+    let all = BUDGETS
+        .iter()
+        .map(move |it| (it, unit_bytes(it) + tls_bytes(it)));
     all.filter(|(_, bytes)| *bytes > 0)
 }
 
