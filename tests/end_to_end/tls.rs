@@ -94,6 +94,8 @@ fn records_and_a_file_larger_than_all_buffers_sync_over_tls() {
     let key = list.split_whitespace().next().unwrap();
     member(&format!("--folder second file get {key} copy"));
     assert!(std::fs::read(secret.path("copy")).unwrap() == content);
+    let mut command = holdfast(&secret.path("data"), "try");
+    assert!(output_of(command.args(secret.flags()), false).contains("--url wss://"));
     assert!(host.stop());
 }
 

@@ -49,6 +49,11 @@ pub(crate) async fn run(args: TryArgs, loaded: &Loaded) -> Result<ExitCode> {
         .call::<Vec<CarriedView>>(Method::GET, "/admin/spaces", Vec::new())
         .await
     {
+        // The certificate is for a public name, which the settings do not contain.
+        Ok(_) if loaded.config.tls.is_enabled() => anyhow::bail!(
+            "the running host uses TLS, which this command does not support: test it with \
+             `holdfast load --url wss://NAME/peer --rate 10`"
+        ),
         Ok(_) => {
             tell(&format!(
                 "Using the host running on {}.\n",
