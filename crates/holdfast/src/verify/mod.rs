@@ -148,6 +148,9 @@ impl Verifier<'_> {
             restore::merge(self.config, self.database, &self.bucket, false).await?;
             self.count_unknown_spaces().await?;
         }
+        // Before the slow part, because it fails without the host key.
+        let (config, database, report) = (self.config, self.database, &mut self.report);
+        subscriptions::verify(config, database, &self.bucket, self.repairs, report).await?;
         let mut after = None;
         loop {
             let page = self.store().carried(after, PAGE).await?;
@@ -159,8 +162,6 @@ impl Verifier<'_> {
                 break;
             }
         }
-        let (config, database, report) = (self.config, self.database, &mut self.report);
-        subscriptions::verify(config, database, &self.bucket, self.repairs, report).await?;
         Ok(self.report)
     }
 
