@@ -15,10 +15,10 @@ spec:
   replicas: {{ $own.replicas }}
   {{- end }}
   # One extra pod at a time, which the connection budget allows for. The pause lets shards and
-  # devices settle before the next pod stops.
+  # devices settle, and keeps terminating front-ends from piling up.
   strategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
-  minReadySeconds: 5
+  minReadySeconds: {{ max 5 ($own.preStopSeconds | default 0) }}
   selector:
     matchLabels:
       {{- include "holdfast.selectorLabels" $ | nindent 6 }}
