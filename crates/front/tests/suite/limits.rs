@@ -245,7 +245,6 @@ async fn half_open_sockets_do_not_delay_a_good_one() {
 #[tokio::test]
 async fn memory_pressure_evicts_the_oldest_incomplete_message() {
     let mut host = Host::start(|config| {
-        config.limits.message_memory = 3 << 20;
         config.limits.message_memory_per_address = 3 << 20;
     })
     .await;
