@@ -171,7 +171,7 @@ async fn files_that_wait_are_explained_at_a_host_on_postgres() {
     let (space, version) = with_a_file_nobody_has(&mut kit).await;
     let (id, version) = (space.id().to_string(), version.id().to_string());
     let at_host = ["--space", &id, "--store-url", &url];
-    assert_eq!(why(files_of(&explained(&at_host).await)), ["device"]);
+    assert_eq!(why(files_of(&explained(&at_host).await)), ["not-received"]);
     let told = explained(&[&at_host[..], &["--id", &version]].concat()).await;
     assert_eq!(text(&told, "id"), version);
     kit.finish().await;
