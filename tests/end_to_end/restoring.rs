@@ -77,6 +77,7 @@ async fn comes_back(mut kit: Kit) {
     let mut other = kit.device(&account, &space, false);
     let mut connection = kit.connect(&mut other).await;
     connection.sync_until_level(&mut other, WAIT).await.unwrap();
+    testkit::eventually!(crate::kit::logged().contains("all spaces are restored"));
     // A device may be admitted before the restore has finished.
     let has_all = |other: &Replica| {
         other.holdings().len() == device.holdings().len() && texts(other) == texts(&device)

@@ -118,7 +118,24 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
     store.mark_restored(&feed.lease, space).await?;
     // Flush any stored versions that no recorded segment covers.
     shared.queues.flush.committed(*space, 0);
+    if let Ok(true) = are_all_restored(store, feed.lease.shard).await {
+        tracing::info!("all spaces are restored");
+    }
     Ok(())
+}
+
+/// Checks the shard `first` before the others, so that most calls take one query.
+async fn are_all_restored(
+    store: &dyn store::Store,
+    first: store::Shard,
+) -> Result<bool, StoreError> {
+    for offset in 0..store.shards() {
+        let shard = store::Shard((first.0 + offset) % store.shards());
+        if !store.spaces_to_restore(shard, 1).await?.is_empty() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// The segments that remain to be restored.
