@@ -187,7 +187,7 @@ pub enum HostingConfigError {
     #[error(
         "`hosting.free`: {0}. Set `hosting.accounts`, or listen on a loopback address without a proxy"
     )]
-    Open(#[from] OpenToAll),
+    Open(OpenToAll),
 }
 
 impl Config {

@@ -34,6 +34,9 @@ pub(super) fn nearest(name: &str) -> Option<String> {
     const MIN_SHARED_PREFIX: usize = 4;
     let normalize = |name: &str| name.to_ascii_lowercase().replace(['.', '_'], "-");
     let name = normalize(name);
+    if matches!(name.as_str(), "database-url" | "db-url" | "postgres-url") {
+        return Some("store.url".to_owned());
+    }
     let ranked = all().into_iter().filter_map(|key| {
         let candidate = normalize(&key);
         let distance = strsim::osa_distance(&name, &candidate);
@@ -78,6 +81,7 @@ mod tests {
         for (name, expected) in [
             ("listne", Some("listen")),
             ("SOTRE_URL", Some("store.url")),
+            ("DATABASE_URL", Some("store.url")),
             ("DATA_DIR", Some("data")),
             ("lease-seconds", Some("lease-ttl")),
             ("bucket.flush-after-seconds", Some("bucket.flush-interval")),

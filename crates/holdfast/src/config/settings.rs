@@ -320,9 +320,15 @@ fn parse_header(text: &str) -> Result<String, &'static str> {
 }
 
 fn parse_log_filter(text: &str) -> Result<String, &'static str> {
+    // The library reads any other word, such as `warning`, as a module, and then logs nothing.
+    let has_level = |part: &str| {
+        part.contains('=') || part.parse::<tracing::level_filters::LevelFilter>().is_ok()
+    };
     match telemetry::parse_filter(text) {
-        Ok(_) => Ok(text.to_owned()),
-        Err(_) => Err("expected a filter such as `info` or `warn,worker=debug`"),
+        Ok(_) if text.split(',').all(has_level) => Ok(text.to_owned()),
+        _ => Err(
+            "expected a filter such as `info` or `warn,worker=debug`; the levels are error, warn, info, debug and trace",
+        ),
     }
 }
 

@@ -144,6 +144,7 @@ fn invalid_values_in_the_file_name_the_key_and_the_remedy() {
         ("bucket.folder", "true", "a quoted string"),
         ("log.format", "'xml'", "one of text, json"),
         ("log.filter", "'info,worker=loud'", "a filter such as"),
+        ("log.filter", "'warning'", "the levels are"),
         ("proxy.addresses", "['proxy']", "an IP address"),
         ("proxy.addresses", "[1]", "an array of strings"),
         ("proxy.header", "'x forwarded for'", "a header name"),
