@@ -301,7 +301,7 @@ impl Storage {
                 );
             }
         }
-        Ok(Finding::Ok("the database and the bucket match".to_owned()))
+        Ok(Finding::Ok("the database and the bucket belong together; `holdfast verify` compares their contents".to_owned()))
     }
 
     async fn key(self: Arc<Self>, storage_works: bool) -> Result<Finding> {

@@ -118,7 +118,7 @@ fn hosting_notice(config: &Config, address: SocketAddr) -> String {
         let address = holdfast::admin_access::local_address(address);
         format!("Hosting is free for apps on this machine. In the app, enter {scheme}://{address}")
     } else if config.hosting.enabled {
-        format!("Hosting is on. In the app, enter the public https URL for {scheme}://{address}")
+        "Hosting is on. In the app, enter this host's public https URL.".to_owned()
     } else {
         "Hosting is off, so apps cannot subscribe. Set `hosting.enabled` to turn it on.".to_owned()
     }

@@ -59,7 +59,8 @@ pub(crate) async fn run(args: TryArgs, loaded: &Loaded) -> Result<ExitCode> {
                 "Using the host running on {}.\n",
                 loaded.config.listen
             ))?;
-            with_host(&loaded.config, loaded.config.listen, args.records).await
+            let address = holdfast::admin_access::local_address(loaded.config.listen);
+            with_host(&loaded.config, address, args.records).await
         }
         Err(CallError::NoHost(_)) => {
             tell("No host is running with this configuration; starting a temporary one.\n")?;

@@ -136,7 +136,8 @@ pub fn diagnose(error: &(dyn Error + 'static)) -> Option<String> {
 
 fn diagnose_tls(error: &rustls::Error) -> String {
     use CertificateError::{
-        BadSignature, ExpiredContext, NotValidForNameContext, NotValidYetContext, UnknownIssuer,
+        BadSignature, Expired, ExpiredContext, NotValidForNameContext, NotValidYet,
+        NotValidYetContext, UnknownIssuer,
     };
     let rustls::Error::InvalidCertificate(error) = error else {
         return "the TLS handshake failed: check that the port serves TLS 1.2 or later".to_owned();
@@ -152,7 +153,7 @@ fn diagnose_tls(error: &rustls::Error) -> String {
             None => "is not trusted: add its CA to the system store or to SSL_CERT_FILE",
         },
         NotValidForNameContext { .. } => "is for another host name: use a name that it lists",
-        ExpiredContext { .. } | NotValidYetContext { .. } => {
+        Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. } => {
             "has expired or is not yet valid: renew it, or correct this machine's clock"
         }
         _ => "is invalid: issue a server certificate that is not itself a CA certificate",

@@ -44,7 +44,9 @@ pub enum HostError {
     #[error(transparent)]
     Mismatch(#[from] Mismatch),
     /// A port cannot be bound.
-    #[error("cannot listen on {address}: {source}")]
+    #[error(
+        "cannot listen on {address} (see `listen`, `metrics-listen`, `admin-listen` and `link.listen`): {source}"
+    )]
     Listen {
         address: SocketAddr,
         #[source]

@@ -163,7 +163,8 @@ impl Report {
             count(self.files, "file"),
             match self.inconsistent_spaces.len() as u64 {
                 0 if !self.is_good() => "The database and the bucket differ.".to_owned(),
-                0 if self.pending_restores > 0 => "The restore is not finished.".to_owned(),
+                0 if self.pending_restores > 0 =>
+                    "The restore is not finished; a running host completes it.".to_owned(),
                 0 => "No differences found.".to_owned(),
                 spaces => format!("Found differences in {}.", count(spaces, "space")),
             }

@@ -116,7 +116,7 @@ pub(super) fn found(
     };
     writeln!(
         out,
-        "To host it, pass the output of `holdfast member space` to `holdfast carry add`{key}."
+        "To host it, run `holdfast member host use URL`, or pass the output of `holdfast member space` to `holdfast carry add`{key}."
     )?;
     Ok(())
 }
