@@ -215,7 +215,9 @@ impl Config {
                 ..Policy::paid()
             },
         };
-        policy.check(self.is_reachable_remotely())?;
+        policy
+            .check(self.is_reachable_remotely())
+            .map_err(HostingConfigError::Open)?;
         Ok(Some(policy))
     }
 

@@ -19,7 +19,7 @@ use link::ToFront;
 use minca_record::json::{Text, Value};
 use minca_record::required::is_access_collection;
 use minca_sync::close::Close;
-use store::{SegmentKey, StoreError};
+use store::{SegmentKey, Shard, Store, StoreError};
 use tokio::time::{Duration, Instant};
 
 use super::bucket_reader::{BucketEvent, Feed, IngestOutcome};
@@ -125,12 +125,9 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
 }
 
 /// Checks the shard `first` before the others, so that most calls take one query.
-async fn are_all_restored(
-    store: &dyn store::Store,
-    first: store::Shard,
-) -> Result<bool, StoreError> {
+async fn are_all_restored(store: &dyn Store, first: Shard) -> Result<bool, StoreError> {
     for offset in 0..store.shards() {
-        let shard = store::Shard((first.0 + offset) % store.shards());
+        let shard = Shard((first.0 + offset) % store.shards());
         if !store.spaces_to_restore(shard, 1).await?.is_empty() {
             return Ok(false);
         }
