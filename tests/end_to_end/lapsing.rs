@@ -47,7 +47,7 @@ async fn told_to_pay(kit: &mut Kit, device: &Path) -> String {
     let refused = try_member(device, &["host", "use", &url(kit)]).await;
     let refused = refused.unwrap_err().to_string();
     let (_, named) = refused.split_once("Pay for the subscription ").unwrap();
-    let (subscription, _) = named.split_once(',').unwrap();
+    let (subscription, _) = named.split_once(' ').unwrap();
     kit.secret(subscription);
     subscription.to_owned()
 }

@@ -80,7 +80,7 @@ async fn come_and_go(link: LinkKind) {
     assert!(founder.gatekeeper().history().key_is_due());
     let closed = to_leaver.drive(&mut leaver, WAIT, |_| false).await;
     let closed = closed.unwrap_err().to_string();
-    assert!(closed.contains("with 1000"), "{closed}");
+    assert!(closed.contains("code 1000"), "{closed}");
     let early = Connection::open(&kit.url(), &mut leaver, Options::default()).await;
     assert!(early.is_err_and(|error| error.is_not_let_in()));
     let changed = founder.change_key(now()).unwrap();

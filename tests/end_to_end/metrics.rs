@@ -24,7 +24,7 @@ async fn until_positive(cluster: &Cluster, node: NodeId, names: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_and_outages_move_the_metrics_of_each_role() {
+async fn a_write_and_outages_move_the_metrics_of_each_role_in_a_cluster() {
     let mut cluster = Cluster::new(BINARY, &["--bucket-flush-interval=1s"]);
     let worker = cluster.add(Role::Worker).await;
     let front = cluster.add(Role::Front).await;
@@ -101,7 +101,7 @@ async fn a_write_and_outages_move_the_metrics_of_each_role() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_current_leader_exports_totals() {
+async fn only_the_current_leader_of_a_cluster_exports_totals() {
     let mut cluster = Cluster::new(BINARY, &["--hosting-enabled=true"]);
     let first = cluster.add(Role::All).await;
     let tenant = Tenant::add(cluster.command(first, "carry add").into_std());

@@ -63,7 +63,7 @@ async fn a_host_on_postgres_never_falls_back_to_sqlite() {
         run("doctor"),
     ] {
         assert!(
-            text.contains("belongs to a Postgres database") && !text.contains("restore"),
+            text.contains("belongs to a Postgres database") && !text.contains("holdfast restore"),
             "{text}"
         );
     }

@@ -98,7 +98,7 @@ impl Machine {
             .unwrap_err()
             .to_string();
         let (_, id) = refusal.split_once("Pay for the subscription ").unwrap();
-        let (id, _) = id.split_once(',').unwrap();
+        let (id, _) = id.split_once(' ').unwrap();
         self.pay(id, 90).await;
         member(&device, &["host", "use", &url]).await;
         id.to_owned()

@@ -126,9 +126,9 @@ mod tests {
         assert_eq!(
             told(expected, other),
             [
-                r#"/status/a/class: expected "struck", came nothing"#,
-                r#"/status/a/status: expected "dropped", came "applied""#,
-                "/by: expected nothing, came 1",
+                r#"/status/a/class: expected "struck", got nothing"#,
+                r#"/status/a/status: expected "dropped", got "applied""#,
+                "/by: expected nothing, got 1",
             ]
         );
     }
@@ -137,7 +137,7 @@ mod tests {
     fn a_status_that_is_no_object_differs_and_breaks_nothing() {
         assert_eq!(
             told(r#"{"status":{"a":1}}"#, r#"{"status":[]}"#),
-            [r#"/status: expected {"a":1}, came []"#]
+            [r#"/status: expected {"a":1}, got []"#]
         );
     }
 }

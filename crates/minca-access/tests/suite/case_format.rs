@@ -143,7 +143,7 @@ fn what_only_informs_makes_no_difference_and_all_else_does() {
     assert_eq!(differences(&informing, &came), Vec::<String>::new());
     assert_eq!(
         differences(&other, &came),
-        ["/status/b/class: expected \"refused\", came \"struck\""]
+        ["/status/b/class: expected \"refused\", got \"struck\""]
     );
     assert_eq!(differences(&Object::new(), &came).len(), 1);
     let more = Object::from([("heads", Value::Array(vec![]))]);
