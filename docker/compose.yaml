@@ -87,6 +87,7 @@ services:
   s3:
     image: &s3-image ${S3_IMAGE:-docker.io/chrislusf/seaweedfs:4.18}
     restart: unless-stopped
+    stop_grace_period: 1m # A clean shutdown takes longer than the default of 10s.
     command: mini -dir=/data -ip=s3 -ip.bind=0.0.0.0 -admin.ui=false -webdav=false -master.telemetry=false
     environment:
       AWS_ACCESS_KEY_ID: holdfast
@@ -99,6 +100,7 @@ services:
   # Creates the bucket unless it exists.
   bucket:
     image: *s3-image
+    tmpfs: [/data] # Otherwise every run leaves an anonymous volume behind.
     entrypoint: [sh, -c]
     command:
       - |
