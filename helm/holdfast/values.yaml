@@ -65,6 +65,7 @@ front:
     enabled: false
     minReplicas: 2
     maxReplicas: 4
+    # Relative to resources.requests.cpu.
     targetCPUUtilizationPercentage: 70
     # Removing a pod makes its devices reconnect, so scale down slowly.
     behavior: &behavior
@@ -99,7 +100,7 @@ worker:
     behavior: *behavior
   settings: {}
   resources:
-    requests: {cpu: 500m, memory: 1Gi}
+    requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 1Gi}
   # A worker hands its shards over at once, but the last one first flushes them to the bucket.
   terminationGracePeriodSeconds: 120

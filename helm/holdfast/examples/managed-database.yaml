@@ -42,6 +42,9 @@ front:
     - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
 worker:
   autoscaling: {enabled: true, minReplicas: 3, maxReplicas: 12}
+  resources:
+    requests: {cpu: 1, memory: 4Gi}
+    limits: {memory: 4Gi}
   topologySpreadConstraints: *spread
 serviceMonitor:
   enabled: true
