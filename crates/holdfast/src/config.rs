@@ -5,6 +5,7 @@
 //! once, as a clap argument whose id is its key, and its value parser validates all three sources.
 //!
 //! To add a table, flatten a struct into [`Config`] and give its prefix a heading in `help.rs`.
+#![allow(rustdoc::bare_urls, reason = "these comments are also help texts")]
 
 mod bucket;
 mod check;
