@@ -23,8 +23,7 @@ async fn holdfast(folder: &Path, server: &Server, command: &[&str]) -> Output {
         .args(command)
         .arg("--data")
         .arg(folder)
-        // Nobody listens there.
-        .args(["--metrics-listen", "127.0.0.1:1"])
+        .args(["--metrics-listen", "127.0.0.1:0"])
         .env(URL, server.url());
     program.output().await.unwrap()
 }
